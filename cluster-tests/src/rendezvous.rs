@@ -115,6 +115,23 @@ impl Meeting {
         Ok(())
     }
 
+    async fn write(&self) -> Outcome {
+        let Some(node) = self.nodes.first() else { return Err(Failure::new("no node")) };
+        node.client().await?.ask("SET kept yes").await?;
+        Ok(())
+    }
+
+    /// Sees that every process has what [`Meeting::write`] wrote.
+    async fn has_written(&self) -> Outcome {
+        for node in &self.nodes {
+            let kept = node.client().await?.ask("GET kept").await?;
+            if kept != Reply::Bulk(b"yes".to_vec()) {
+                return Err(self.with_logs(Failure::new(format!("what was written is {kept}"))));
+            }
+        }
+        Ok(())
+    }
+
     /// Kills the process at `place` and forgets it.
     fn kill(&mut self, place: usize) -> Outcome {
         self.nodes.remove(place).process.signal(Signal::Kill)
@@ -175,7 +192,7 @@ impl Meeting {
 /// Starts all at once, kills some of them, starts as many again; kills all, and starts all again.
 ///
 /// # Errors
-/// When they are not in one cluster, each time.
+/// When they are not in one cluster, each time, or have lost a write.
 pub async fn at_once_and_again(count: usize, number: usize) -> Outcome<Round> {
     let mut meeting = Meeting::new()?;
     let ready = meeting.start(count).await?;
@@ -188,11 +205,13 @@ pub async fn at_once_and_again(count: usize, number: usize) -> Outcome<Round> {
     }
     meeting.start(victims).await?;
     meeting.is_one().await?;
+    meeting.write().await?;
     while !meeting.nodes.is_empty() {
         meeting.kill(0)?;
     }
     meeting.start(count).await?;
     meeting.is_one().await?;
+    meeting.has_written().await?;
     let what = format!("{count} at once, {victims} killed and started again, then all");
     Ok(Round { what, ready })
 }
@@ -225,17 +244,11 @@ pub async fn pair(number: usize) -> Outcome<Round> {
     meeting.is_one().await?;
     // Until both vote, what is acknowledged is with one of them alone.
     meeting.votes(2).await?;
-    let Some(node) = meeting.nodes.first() else { return Err(Failure::new("no node")) };
-    node.client().await?.ask("SET kept yes").await?;
+    meeting.write().await?;
     meeting.kill(number % 2)?;
     let ready = meeting.start(1).await?;
     meeting.is_one().await?;
-    for node in &meeting.nodes {
-        let kept = node.client().await?.ask("GET kept").await?;
-        if kept != Reply::Bulk(b"yes".to_vec()) {
-            return Err(meeting.with_logs(Failure::new(format!("what was written is {kept}"))));
-        }
-    }
+    meeting.has_written().await?;
     let what = if number.is_multiple_of(2) { "the first killed" } else { "the second killed" };
     Ok(Round { what: what.to_owned(), ready })
 }

@@ -16,9 +16,10 @@ use crate::command::{self, Action, Entry};
 use crate::consensus::Consensus;
 use crate::consensus::error::Error;
 use crate::consensus::replica::raft::{LogId, SnapshotMeta, Types};
+use crate::consensus::replica::recorder::Recorder;
 use crate::consensus::survival::rebase::Basis;
-use crate::ids::FormationId;
-use crate::keyspace::{self, Keyspace, Limits, Restore};
+use crate::ids::{FormationId, NodeId};
+use crate::keyspace::{self, Keyspace, Limits, Restore, Snapshot};
 use crate::rdb::{self, FileReader, LeftOut};
 use crate::storage::{self, BackupFile, Encoder};
 use crate::time::{Timestamp, UnixOffset};
@@ -87,6 +88,15 @@ impl Backup {
         if foreign.fill_buf().is_ok_and(rdb::is_file) {
             return Self::read_redis(path, foreign, limits);
         }
+        Self::replay(path, limits, &mut std::iter::empty())
+    }
+
+    /// Reads a backup, and applies the entries that came after it.
+    pub(crate) fn replay(
+        path: &Path,
+        limits: Limits,
+        entries: &mut dyn Iterator<Item = (u64, Entry)>,
+    ) -> Result<Self, BackupError> {
         let place = || path.display().to_string();
         let mut pieces = BackupFile::open(path)?;
         let head = pieces.next().transpose()?.unwrap_or_default();
@@ -98,8 +108,19 @@ impl Backup {
             restore.feed(&chunk?).map_err(content)?;
         }
         let mut keyspace = restore.finish().map_err(content)?;
+        let mut last = meta.last_log_id.map_or(0, |id| id.index());
+        for (index, entry) in entries {
+            keyspace.apply(index, &entry);
+            last = index;
+        }
         keyspace.end_all_sessions();
-        Ok(Self { index: meta.last_log_id.map_or(0, |id| id.index()), keyspace })
+        Ok(Self { index: last, keyspace })
+    }
+
+    /// Gives the bytes of its file, piece by piece.
+    pub(crate) fn pieces(&self) -> mpsc::Receiver<Bytes> {
+        let last_log_id = Some(foreign_id(NodeId::from_random(0), self.index));
+        encode(SnapshotMeta { last_log_id, ..SnapshotMeta::default() }, self.keyspace.snapshot())
     }
 
     /// Puts each key of an RDB file as a command would.
@@ -144,7 +165,7 @@ impl Consensus {
     /// Safe.
     pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.confirm_read().await?;
-        Ok(self.pieces())
+        Ok(self.pieces(|_| {}))
     }
 
     /// The same as an RDB file, which Redis 5 and later load. What is bound to a process is not in it.
@@ -184,30 +205,29 @@ impl Consensus {
             return Ok(None);
         }
         self.shared.finish().await?;
-        Ok(Some(self.pieces()))
+        Ok(Some(self.pieces(|_| {})))
     }
 
-    /// Encodes the state of this node as it is, in the same form.
-    pub(crate) fn pieces(&self) -> mpsc::Receiver<Bytes> {
-        // In this order, so that the position is not behind what is in the snapshot.
-        let snapshot = self.shared.state.with(Keyspace::snapshot);
-        let (last_log_id, last_membership) = self.shared.state.position();
-        let meta = SnapshotMeta { last_log_id, last_membership };
-        let (outbox, pieces) = mpsc::channel(CHUNKS_AHEAD);
-        let snapshot = Arc::new(snapshot);
-        let _writing = tokio::task::spawn_blocking(move || {
-            let (mut encoder, begin) = Encoder::begin(&codec::encode(&meta));
-            let mut sent = outbox.blocking_send(begin);
-            for chunk in snapshot.chunks() {
-                if sent.is_err() {
-                    return;
-                }
-                sent = outbox.blocking_send(encoder.chunk(&chunk));
-            }
-            // Whoever no longer takes it has no use for the end.
-            let _gone = outbox.blocking_send(encoder.end());
+    /// Encodes the state of this node as it is, in the same form. `meanwhile` is called with the applied index, while no entry can
+    /// be applied.
+    pub(crate) fn pieces(&self, meanwhile: impl FnOnce(u64)) -> mpsc::Receiver<Bytes> {
+        let state = &self.shared.state;
+        let snapshot = state.with(|keyspace| {
+            meanwhile(state.applied_index());
+            keyspace.snapshot()
         });
-        pieces
+        // In this order, so that the position is not behind what is in the snapshot.
+        encode(state.snapshot_meta(), snapshot)
+    }
+
+    /// Has `recorder` told of each change of the state from now on. The first one stays.
+    pub(crate) fn record_by(&self, recorder: Arc<dyn Recorder>) {
+        self.shared.state.recorder.get_or_init(|| recorder);
+    }
+
+    /// Tells whether this node votes, by what it has applied.
+    pub(crate) fn votes(&self) -> bool {
+        self.shared.state.votes(self.shared.node)
     }
 
     /// Forms a cluster of this node alone that begins with the state of a backup.
@@ -221,11 +241,33 @@ impl Consensus {
             return Err(Error::Fatal(what.to_owned()));
         }
         let Backup { index, keyspace } = backup;
-        let leader = <Types as openraft::RaftTypeConfig>::LeaderId::new(0, shared.node);
-        let last = LogId::new(leader.to_committed(), index);
+        let last = foreign_id(shared.node, index);
         let formation = FormationId::first(shared.draw());
         shared.rebase(Basis::Given { last, keyspace: Box::new(keyspace) }, formation).await?;
         tracing::info!(%formation, index, "formed a cluster with the state of a backup");
         Ok(())
     }
+}
+
+/// The id of an entry that no leader of this cluster has written.
+fn foreign_id(node: NodeId, index: u64) -> LogId {
+    LogId::new(<Types as openraft::RaftTypeConfig>::LeaderId::new(0, node).to_committed(), index)
+}
+
+/// Makes the bytes of a backup on a thread of its own.
+fn encode(meta: SnapshotMeta, snapshot: Snapshot) -> mpsc::Receiver<Bytes> {
+    let (outbox, pieces) = mpsc::channel(CHUNKS_AHEAD);
+    let _writing = tokio::task::spawn_blocking(move || {
+        let (mut encoder, begin) = Encoder::begin(&codec::encode(&meta));
+        let mut sent = outbox.blocking_send(begin);
+        for chunk in snapshot.chunks() {
+            if sent.is_err() {
+                return;
+            }
+            sent = outbox.blocking_send(encoder.chunk(&chunk));
+        }
+        // Whoever no longer takes it has no use for the end.
+        let _gone = outbox.blocking_send(encoder.end());
+    });
+    pieces
 }

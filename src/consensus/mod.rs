@@ -48,6 +48,7 @@ use self::replica::cluster_time::ClusterTime;
 use self::replica::engine::{self, Engines};
 use self::replica::lease::Lease;
 use self::replica::links::Links;
+pub(crate) use self::replica::recorder::Recorder;
 use self::replica::restart::VoteGate;
 use self::replica::shared::Replica;
 use self::replica::state::State;

@@ -172,7 +172,7 @@ impl Node {
         }
     }
 
-    fn consensus(&self) -> &Consensus {
+    pub(crate) fn consensus(&self) -> &Consensus {
         &self.0.consensus
     }
 }

@@ -51,11 +51,6 @@ impl Node {
         self.0.consensus.last_state().await
     }
 
-    /// What this node has so far, in the same form.
-    pub(crate) fn state_so_far(&self) -> mpsc::Receiver<Bytes> {
-        self.0.consensus.pieces()
-    }
-
     pub(super) async fn settle(&self) -> bool {
         match self.0.succession.get() {
             Some(succession) => succession.settle(self).await,

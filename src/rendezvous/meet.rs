@@ -2,17 +2,20 @@
 //!
 //! Owns the decision. Invariants: who forms has the turn alone until it is a member for all to see; who joins shares the turn
 //! until it is one, so that nobody can form a second cluster meanwhile; whoever could not join gives its node up before it gives
-//! the turn back; and a saved state is loaded or removed before anybody is shown as a member.
+//! the turn back; and a saved state is loaded or removed before anybody serves.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::Error;
+use super::journal::Journal;
 use super::place::{MeetingPlace, Members};
 use super::seat::Seat;
 use crate::host::{Place, Share, Turn};
+use crate::keyspace::Limits;
 use crate::node::status::State;
 use crate::node::{Config, Node, StartError};
 use crate::transport::Secret;
@@ -100,7 +103,8 @@ impl Meeting<'_> {
 
     async fn form(&self) -> Result<Node, Error> {
         let secret = self.needs_secret.then(|| self.place.secret_or_new()).transpose()?;
-        if let Some(saved) = self.place.saved_or_loaded(self.keep_state)? {
+        self.save_journals().await?;
+        if let Some(saved) = self.place.saved(self.keep_state)? {
             match self.form_from(Some(saved.clone()), secret.clone()).await {
                 Err(Error::Node(StartError::Restore(error))) => {
                     self.place.set_aside(&saved, &error)?;
@@ -112,6 +116,24 @@ impl Meeting<'_> {
         self.form_from(None, secret).await
     }
 
+    /// Makes a saved state of the journals of killed processes, unless there is one, and removes them.
+    async fn save_journals(&self) -> Result<(), Error> {
+        let journals = self.place.young_journals(self.keep_state);
+        if !journals.is_empty() && self.place.saved(self.keep_state)?.is_none() {
+            let place = self.place.clone();
+            let limits = Limits { value_max: self.config.cluster.value_max.as_u64() };
+            let replay = move || place.replay(journals, limits).map(|state| state.pieces());
+            let replayed = tokio::task::spawn_blocking(replay).await;
+            if let Some(pieces) = replayed.map_err(|error| self.place.failed(error.into()))? {
+                let size =
+                    self.place.save(pieces).await.map_err(|error| self.place.failed(error))?;
+                tracing::info!(%size, "the last process did not save the state; beginning with its journal");
+            }
+        }
+        self.place.remove_journals(|_| true).await;
+        Ok(())
+    }
+
     /// Forms a cluster that begins with the state in the file `saved`, or with none.
     async fn form_from(
         &self,
@@ -120,7 +142,14 @@ impl Meeting<'_> {
     ) -> Result<Node, Error> {
         let node = self.start(Vec::new(), saved, secret.as_ref()).await?;
         let formed = tokio::select! {
-            () = node.ready() => self.show(&node, secret).and_then(|()| self.place.note_loaded()),
+            () = node.ready() => {
+                let journal = self.journal(&node);
+                if let Some(journal) = &journal {
+                    // It takes the place of the saved state.
+                    journal.update(&node).await;
+                }
+                self.show(&node, secret, journal)
+            }
             why = node.stopped() => Err(Error::Stopped(why)),
         };
         if formed.is_err() {
@@ -151,16 +180,18 @@ impl Meeting<'_> {
         Ok(joined?.then_some(node))
     }
 
-    /// Becomes a member of the cluster that this node has joined, unless its last process has saved the state since then: that
-    /// has all that was acknowledged, this node perhaps not. Tells whether it did.
+    /// Becomes a member of the cluster that this node has joined, unless its last process has ended since then: its saved state or
+    /// its journal has all that was acknowledged, this node perhaps not. Tells whether it did.
     async fn enter(&self, node: &Node, secret: Option<Secret>) -> Result<bool, Error> {
         let _door = self.door().await?;
-        if self.members()?.is_empty() && self.place.saved(self.keep_state)?.is_some() {
-            tracing::info!(node = %node.id(), "the last process saved the state while this one joined; beginning with that");
+        if self.members()?.is_empty()
+            && (self.place.saved(self.keep_state)?.is_some()
+                || !self.place.young_journals(self.keep_state).is_empty())
+        {
+            tracing::info!(node = %node.id(), "the last process ended while this one joined; beginning with the state that it left");
             return Ok(false);
         }
-        self.place.forget_saved()?;
-        self.show(node, secret)?;
+        self.show(node, secret, self.journal(node))?;
         Ok(true)
     }
 
@@ -214,9 +245,29 @@ impl Meeting<'_> {
         }
     }
 
-    /// Shows a node that is in the cluster to those who come later, for as long as it serves.
-    fn show(&self, node: &Node, secret: Option<Secret>) -> Result<(), Error> {
-        Seat::take(self.place.clone(), self.locks.clone(), node, secret, self.keep_state)
+    fn journal(&self, node: &Node) -> Option<Arc<Journal>> {
+        (!self.keep_state.is_zero()).then(|| Journal::new(self.place.clone(), node))
+    }
+
+    /// Shows a node that is in the cluster to those who come later, and keeps its journal, for as long as it serves.
+    fn show(
+        &self,
+        node: &Node,
+        secret: Option<Secret>,
+        journal: Option<Arc<Journal>>,
+    ) -> Result<(), Error> {
+        Seat::take(self.place.clone(), self.locks.clone(), node, secret, self.keep_state)?;
+        if let Some(journal) = journal {
+            let (node, locks) = (node.clone(), self.locks.clone());
+            tokio::spawn(async move {
+                tokio::select! {
+                    biased;
+                    () = node.ends() => {}
+                    never = journal.keep(&node, &locks) => match never {},
+                }
+            });
+        }
+        self.place.forget_saved()
     }
 }
 

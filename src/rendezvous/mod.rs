@@ -10,12 +10,14 @@
 //!   turn                 alone: who forms a cluster; together: those who join it
 //!   door                 alone: who becomes a member, or leaves; the last to leave has both until the state is saved
 //!   state                what the last process saved for the next one, as a backup
-//!   state.loaded         the same once it was loaded, for half a minute: a process that starts may be killed
+//!   <node id>.<n>.*      the journal of a voter, for the case that all processes are killed
 //!   <node id>.lock       held by the process as long as it lives; see `host`
 //!   <node id>.member     the address of a node that is in the cluster; it counts while the lock is held
 //! ```
 
 mod error;
+mod journal;
+mod journal_files;
 mod meet;
 mod place;
 mod saved;
@@ -108,7 +110,8 @@ impl Options {
     }
 
     /// Sets for how long the state outlives the last process. That one saves it when it leaves, up to 1 GiB, as a file that its user
-    /// alone can read; the next process loads it if it is not older than this. What is bound to a process ends with it. Default
+    /// alone can read; the next process loads it if it is not older than this. Voters also keep a journal there, so that the state
+    /// outlives `kill -9` of all processes. What is bound to a process ends with it. Default
     /// ten minutes. Zero: nothing is saved or loaded, and the next process starts an empty cluster. Raised: an older state
     /// comes back. Lowered: a slow restart begins empty.
     #[must_use]

@@ -116,6 +116,11 @@ impl MeetingPlace {
         Ok(self.0.remove(&file_name(node))?)
     }
 
+    /// Lists all files.
+    pub(super) fn names(&self) -> Result<Vec<String>, Error> {
+        Ok(self.0.names()?)
+    }
+
     /// Removes a file of any kind, if it is there.
     pub(super) fn remove(&self, name: &str) -> Result<(), Error> {
         Ok(self.0.remove(name)?)

@@ -6,18 +6,14 @@
 //! other cluster begins meanwhile.
 
 use std::net::SocketAddr;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use bytesize::ByteSize;
-use tokio::sync::{Mutex, mpsc};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Error;
 use super::place::MeetingPlace;
-use super::saved::{SIZE_MAX, Version};
 use crate::host::{Place, Share, Turn};
 use crate::ids::NodeId;
 use crate::node::{Node, Succession};
@@ -30,19 +26,15 @@ const LOOK: Duration = Duration::from_millis(10);
 const JOINERS_MAX: Duration = Duration::from_millis(300);
 /// How long it waits for those that began to leave before it.
 const LEAVERS_MAX: Duration = Duration::from_millis(2_500);
-/// What it has is saved if it waits for them for longer than this.
-const SOON: Duration = Duration::from_millis(50);
 /// How long one that nobody took over from waits for the door.
 const DOOR_MAX: Duration = Duration::from_millis(300);
 /// How often a member looks whether its files are there.
 const LOOK_AT_FILES: Duration = Duration::from_secs(10);
-/// After how long a process has settled that has loaded a saved state: from then on it is taken to end in order.
-const SETTLED: Duration = Duration::from_secs(30);
 /// After how long it writes them again all the same: sweepers of temporary files take what is days old, all of it at once.
 const RENEW: Duration = Duration::from_secs(3600);
 
 const UNSAVED: &str =
-    "the state is not saved: the next process begins with a draft of it, or with none";
+    "the state is not saved: the next process begins with a journal, or with none";
 
 /// One member's place. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -59,8 +51,6 @@ struct Inner {
     /// For how long the next process may take the state over; zero: it is not saved.
     keep_state: Duration,
     part: Mutex<Part>,
-    /// Whether it has saved a draft of the state.
-    has_draft: AtomicBool,
 }
 
 /// What a member is to the others.
@@ -93,16 +83,7 @@ impl Seat {
         let (id, address) = (node.id(), node.address());
         place.show(id, address, secret.as_ref())?;
         let part = Mutex::new(Part::Member);
-        let inner = Inner {
-            place,
-            locks,
-            node: id,
-            address,
-            secret,
-            keep_state,
-            part,
-            has_draft: AtomicBool::new(false),
-        };
+        let inner = Inner { place, locks, node: id, address, secret, keep_state, part };
         let seat = Self(std::sync::Arc::new(inner));
         node.succeed_by(seat.clone());
         tokio::spawn(seat.keep_up(node.clone()));
@@ -114,7 +95,6 @@ impl Seat {
         let mut looks = interval(LOOK_AT_FILES);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut shown = Instant::now();
-        let mut settles = Some(shown + SETTLED);
         loop {
             tokio::select! {
                 _ = looks.tick() => {}
@@ -123,11 +103,6 @@ impl Seat {
             let part = self.0.part.lock().await;
             if !matches!(*part, Part::Member) {
                 continue;
-            }
-            if settles.take_if(|at| Instant::now() >= *at).is_some()
-                && let Err(error) = self.0.place.forget_loaded()
-            {
-                tracing::warn!(%error, "an old state stays that a later process may load");
             }
             if self.is_due(shown) {
                 match self.0.place.show(self.0.node, self.0.address, self.0.secret.as_ref()) {
@@ -208,48 +183,20 @@ impl Seat {
         Ok(Part::Gone)
     }
 
-    /// Saves what this node has before it waits for others: whoever ends this process may lose patience.
-    async fn save_draft(&self, node: &Node) {
-        if self.0.keep_state.is_zero() {
-            return;
-        }
-        if let Err(error) = self.write(Version::Draft, node.state_so_far()).await {
-            tracing::warn!(%error, "if this process is killed before it has ended, its state is gone");
-        }
-        self.0.has_draft.store(true, Ordering::Relaxed);
-    }
-
-    async fn write(
-        &self,
-        version: Version,
-        pieces: mpsc::Receiver<Bytes>,
-    ) -> std::io::Result<ByteSize> {
-        let place = self.0.place.clone();
-        let saved = tokio::task::spawn_blocking(move || place.save(version, pieces, SIZE_MAX));
-        saved.await.unwrap_or_else(|error| Err(std::io::Error::other(error)))
-    }
-
-    fn forget_draft(&self) {
-        if self.0.has_draft.load(Ordering::Relaxed)
-            && let Err(error) = self.0.place.forget_loaded()
-        {
-            tracing::warn!(%error, "an old state stays that a later process may load");
-        }
-    }
-
     async fn save(&self, node: &Node) {
         if self.0.keep_state.is_zero() {
             return;
         }
         let pieces = match node.last_state().await {
             Ok(Some(pieces)) => pieces,
-            Ok(None) => return self.forget_draft(),
+            Ok(None) => return,
             Err(error) => {
                 return tracing::error!(%error, "{UNSAVED}");
             }
         };
-        match self.write(Version::Last, pieces).await {
+        match self.0.place.save(pieces).await {
             Ok(size) => {
+                self.0.place.remove_journals(|_| true).await;
                 tracing::info!(%size, within = ?self.0.keep_state, "saved the state for the next process");
             }
             Err(error) => {
@@ -271,22 +218,11 @@ impl Succession for Seat {
             tracing::warn!(%error, "leaving without a look at who stays");
             Part::Leaving
         });
-        match *part {
-            Part::Last { turn: Some(_), .. } => {
-                let mut others_end = std::pin::pin!(node.outlast(LEAVERS_MAX));
-                // Mostly they have ended by now.
-                if timeout(SOON, &mut others_end).await.is_err() {
-                    tokio::join!(self.save_draft(node), others_end);
-                }
-                true
-            }
-            // Somebody is joining who may take over, and may take long.
-            Part::Last { turn: None, .. } => {
-                self.save_draft(node).await;
-                false
-            }
-            Part::Member | Part::Leaving | Part::Gone => false,
+        let is_last = matches!(*part, Part::Last { turn: Some(_), .. });
+        if is_last {
+            node.outlast(LEAVERS_MAX).await;
         }
+        is_last
     }
 
     async fn part(&self, is_relieved: bool) {

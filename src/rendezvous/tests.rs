@@ -10,7 +10,6 @@ use tempfile::TempDir;
 use tokio::time::{Instant, sleep, timeout};
 
 use super::place::{MeetingPlace, Member};
-use super::saved::Version;
 use super::*;
 use crate::command::{Command, Reply};
 use crate::host::{Place, Share};
@@ -344,35 +343,80 @@ async fn a_state_is_loaded_again_when_the_process_that_did_so_died_on_the_way() 
     next.leave().await;
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_state_is_loaded_again_when_the_process_that_did_so_is_killed_while_it_starts() {
-    let (_outer, folder, state) = saved().await;
-    let killed = join(&folder).await;
-    set(&killed, "later").await;
-    // To the others a process without its lock is dead.
-    std::fs::remove_file(place(&folder).path().join(format!("{}.lock", killed.id()))).unwrap();
-    let next = join(&folder).await;
-    assert!(has(&next, "kept").await);
-    assert!(!has(&next, "later").await, "it is as it was saved");
-    next.leave().await;
-    assert!(state.exists() && !state.with_extension("loaded").exists());
-    killed.leave().await;
+/// Adds the journals of `folder` to `after`, as they would lie there if all processes were killed now.
+fn copy_journals(folder: &Path, after: &Path) {
+    let (from, to) = (place(folder), place(after));
+    for file in from.journals().into_iter().flat_map(|name| [name.base(), name.entries()]) {
+        if !to.path().join(&file).exists() {
+            std::fs::copy(from.path().join(&file), to.path().join(&file)).unwrap();
+        }
+    }
+}
+
+async fn until(is_so: impl Fn() -> bool) {
+    let deadline = Instant::now() + DEADLINE;
+    while !is_so() {
+        assert!(Instant::now() < deadline, "it takes too long");
+        sleep(Duration::from_millis(10)).await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn the_last_process_saves_a_draft_while_somebody_joins() {
-    let (_outer, folder) = folder();
-    let node = join(&folder).await;
-    set(&node, "kept").await;
-    let _joining = place(&folder).turn(Share::Together).unwrap().unwrap();
-    node.hand_over().await;
-    let path = place(&folder).path().to_owned();
-    let (draft, state) = (path.join("state.loaded"), path.join("state"));
-    assert!(draft.exists() && !state.exists());
-    let limits = crate::keyspace::Limits::default();
-    assert!(crate::consensus::Backup::read(&draft, limits).is_ok(), "it is whole");
-    node.leave().await;
-    assert!(!draft.exists() && state.exists());
+async fn killed_processes_leave_every_acknowledged_write_in_the_longest_journal() {
+    let ((_outer, before, _), (_other, after)) = (saved().await, folder());
+    let first = join(&before).await;
+    copy_journals(&before, &after);
+    let second = join(&before).await;
+    until(|| place(&before).young_journals(KEEP_STATE).len() == 2).await;
+    first.leave().await;
+    second.bound().command(command("SET bound 1")).await.unwrap();
+    second.command(command("EVAL redis.call('incr','count') 0")).await.unwrap();
+    let many: Vec<_> = (0..10_000).map(|member| member.to_string()).collect();
+    second.command(command(&format!("SADD many {}", many.join(" ")))).await.unwrap();
+    copy_journals(&before, &after);
+    let next = join(&after).await;
+    assert!(has(&next, "kept").await && has(&next, "many").await && !has(&next, "bound").await);
+    assert_eq!(next.command(command("INCR count")).await.unwrap(), Reply::Integer(2));
+    assert!(place(&after).journals().iter().all(|name| name.node == next.id()));
+    join_all([&second, &next].map(Node::leave)).await;
+    assert!(place(&after).journals().is_empty(), "the saved state takes their place");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_long_journal_is_renewed_and_counts_each_entry_once() {
+    let ((_outer, before), (_other, after)) = (folder(), folder());
+    let killed = join(&before).await;
+    let large = command(&format!("SET large {}", "x".repeat(1024 * 1024)));
+    for _ in 0..20 {
+        killed.command(large.clone()).await.unwrap();
+        killed.command(command("INCR count")).await.unwrap();
+    }
+    until(|| place(&before).journals().iter().map(|name| name.generation).eq([2])).await;
+    copy_journals(&before, &after);
+    let next = join(&after).await;
+    assert_eq!(next.command(command("INCR count")).await.unwrap(), Reply::Integer(21));
+    join_all([&killed, &next].map(Node::leave)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_torn_journal_counts_up_to_the_tear_and_an_old_one_not_at_all() {
+    let (_outer, before) = folder();
+    let killed = join(&before).await;
+    set(&killed, "kept").await;
+    killed.command(command(&format!("SET torn {}", "x".repeat(10_000)))).await.unwrap();
+    for (age, is_kept) in [(Duration::ZERO, true), (KEEP_STATE * 2, false)] {
+        let (_other, after) = folder();
+        copy_journals(&before, &after);
+        let name = place(&after).journals().pop_first().unwrap().entries();
+        let file = std::fs::File::options().write(true).open(place(&after).path().join(name));
+        let file = file.unwrap();
+        file.set_len(5_000).unwrap();
+        file.set_modified(file.metadata().unwrap().modified().unwrap() - age).unwrap();
+        let next = join(&after).await;
+        assert_eq!((has(&next, "kept").await, has(&next, "torn").await), (is_kept, false));
+        next.leave().await;
+    }
+    killed.leave().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
@@ -413,8 +457,9 @@ async fn a_state_above_the_limit_leaves_no_file() {
     pieces.try_send("12345".into()).unwrap();
     pieces.try_send("67890".into()).unwrap();
     drop(pieces);
-    let saving = move || (place.save(Version::Last, inbox, bytesize::ByteSize::b(9)), place);
-    let (saved, place) = tokio::task::spawn_blocking(saving).await.unwrap();
+    let path = place.path().join("state");
+    let saving = move || saved::write_whole(&path, inbox, bytesize::ByteSize::b(9));
+    let saved = tokio::task::spawn_blocking(saving).await.unwrap();
     assert!(saved.unwrap_err().to_string().contains("exceeds the limit of 9 B"));
     assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 0);
 }

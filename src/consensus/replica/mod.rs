@@ -14,6 +14,7 @@ pub(super) mod long;
 pub(super) mod machine;
 pub(super) mod network;
 pub(super) mod raft;
+pub(super) mod recorder;
 pub(super) mod replay;
 pub(super) mod restart;
 pub(super) mod shared;

@@ -4,7 +4,7 @@
 //! Invariant: `applied` moves after the keyspace has, so that who sees an index sees its effects.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -13,6 +13,7 @@ use super::background_drop::BackgroundDrop;
 use super::cluster_time::ClusterTime;
 use super::long::Long;
 use super::raft::{LogId, SnapshotMeta, StoredMembership};
+use super::recorder::Recorder;
 use super::witness::{self, Deed, Look, Stand};
 use crate::command::{Entry, Request};
 use crate::consensus::session::notifications::Notifications;
@@ -57,6 +58,7 @@ struct Done {
 #[derive(Debug)]
 pub(super) struct Forked {
     keyspace: Keyspace,
+    entry: Arc<Entry>,
     done: Done,
 }
 
@@ -75,6 +77,7 @@ pub(crate) struct State {
     pub(crate) time: ClusterTime,
     pub(crate) stand: Stand,
     pub(crate) long: Long,
+    pub(crate) recorder: OnceLock<Arc<dyn Recorder>>,
     background: BackgroundDrop,
 }
 
@@ -92,6 +95,7 @@ impl State {
             time,
             stand,
             long: Long::default(),
+            recorder: OnceLock::new(),
             background: BackgroundDrop::default(),
         }
     }
@@ -105,8 +109,22 @@ impl State {
         self.time.hear(id.index(), entry.at);
         let mut keyspace = self.keyspace.write();
         let done = self.work(&mut keyspace, id, entry);
+        self.record(|recorder| recorder.applied(id.index(), entry));
         drop(keyspace);
         self.tell(id, done)
+    }
+
+    fn record(&self, tell: impl FnOnce(&dyn Recorder)) {
+        if let Some(recorder) = self.recorder.get() {
+            tell(&**recorder);
+        }
+    }
+
+    /// Replaces the keyspace and tells the recorder, in one step. Gives the keyspace before.
+    fn replace(&self, keyspace: Keyspace, tell: impl FnOnce(&dyn Recorder)) -> Keyspace {
+        let mut locked = self.keyspace.write();
+        self.record(tell);
+        std::mem::replace(&mut *locked, keyspace)
     }
 
     /// Tells whether an entry takes so long that it is to be applied to a fork.
@@ -126,14 +144,14 @@ impl State {
         self.time.hear(id.index(), entry.at);
         let mut keyspace = self.keyspace.read().fork();
         let done = self.work(&mut keyspace, id, entry);
-        Forked { keyspace, done }
+        Forked { keyspace, entry: Arc::clone(entry), done }
     }
 
     /// Puts the fork in the place of what was there before the entry.
     pub(super) fn take_fork(&self, id: LogId, forked: Forked) -> Option<Deed> {
-        let Forked { keyspace, done } = forked;
+        let Forked { keyspace, entry, done } = forked;
         // Entries are applied by one task: nothing has changed since the fork.
-        let mut before = std::mem::replace(&mut *self.keyspace.write(), keyspace);
+        let mut before = self.replace(keyspace, |recorder| recorder.applied(id.index(), &entry));
         before.unshare();
         self.background.put(before);
         self.tell(id, done)
@@ -181,6 +199,7 @@ impl State {
         position.applied = Some(id);
         if let Some(membership) = membership {
             position.membership = membership;
+            self.record(|recorder| recorder.voters_changed());
         }
         drop(position);
         self.applied.send_replace(id.index());
@@ -223,10 +242,10 @@ impl State {
     /// Replaces everything by what came as a snapshot.
     pub(crate) fn install(&self, meta: &SnapshotMeta, keyspace: Keyspace) {
         self.time.note_offset(keyspace.offset());
-        let before = std::mem::replace(&mut *self.keyspace.write(), keyspace);
+        let index = meta.last_log_id.map_or(0, |id| id.index());
+        let before = self.replace(keyspace, |recorder| recorder.replaced(index));
         self.notifications.lose();
         self.readers.wake(&Grown { is_any: true, ..Grown::default() });
-        let index = meta.last_log_id.map_or(0, |id| id.index());
         self.pending.settle_snapshot(index, &before, &self.keyspace.read());
         self.background.put(before);
         self.publish_sessions();
