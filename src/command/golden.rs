@@ -10,6 +10,7 @@ use std::fmt::Write as _;
 use bytes::Bytes;
 
 use super::bound::Exchange;
+use super::bridge::{BridgeMark, Primary, StreamPlace};
 use super::entry::Binding;
 use super::expire::Expiry;
 use super::reply::Message;
@@ -27,8 +28,17 @@ use crate::time::{Timestamp, UnixOffset};
 const MADE: char = '@';
 
 /// Those of them that are commands: a door or the node makes them.
-const COMMANDS: [&str; 8] =
-    ["@claim", "@end-wait", "@exchange", "@ran", "@release", "@restore", "@set-field", "@settle"];
+const COMMANDS: [&str; 9] = [
+    "@bridge",
+    "@claim",
+    "@end-wait",
+    "@exchange",
+    "@ran",
+    "@release",
+    "@restore",
+    "@set-field",
+    "@settle",
+];
 
 fn path() -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/command/golden.txt")
@@ -45,6 +55,18 @@ fn command(request: &str) -> Command {
     let words: Vec<_> =
         request.split(' ').map(|word| Bytes::copy_from_slice(word.as_bytes())).collect();
     Command::parse(&words).unwrap_or_else(|error| panic!("{request}: {error}"))
+}
+
+fn bridge() -> Command {
+    let place = Some(StreamPlace { history: "h".to_owned(), offset: 9, database: 3 });
+    let node = NodeId::from_random(7);
+    Command::Bridge(Box::new(BridgeMark {
+        node,
+        step: 5,
+        primary: Primary::Redis,
+        place,
+        refused: 2,
+    }))
 }
 
 /// The opening of a session.
@@ -188,6 +210,7 @@ fn values() -> BTreeMap<&'static str, Bytes> {
         ("@claim", codec::encode(&claim())),
         ("@settle", codec::encode(&Command::List(settle(session)))),
         ("@release", codec::encode(&Command::Bound(BoundCommand::Release { client: 5 }))),
+        ("@bridge", codec::encode(&bridge())),
         ("@set-field", codec::encode(&Command::Bound(set_field()))),
         ("@exchange", codec::encode(&Command::Bound(exchange()))),
         ("@ran", codec::encode(&ran())),
@@ -238,7 +261,9 @@ fn every_golden_line_holds() {
     }
     assert_eq!(values.keys().collect::<Vec<_>>(), Vec::<&&str>::new(), "without a golden line");
     let nested = |request| variants(&codec::encode(&command(request))[1..3]);
-    let all = variants(&[]).into_iter().flat_map(|kind| variants(&kind));
+    // A step of the bridge has no variants.
+    let kinds = variants(&[]).into_iter().filter(|kind| *kind != codec::encode(&bridge())[1..2]);
+    let all = kinds.flat_map(|kind| variants(&kind));
     let all = all.chain(nested("BLPOP k 0")).chain(nested("XGROUP HELP"));
     let missing: Vec<_> = all.filter(|variant| !seen.contains(variant)).collect();
     assert!(missing.is_empty(), "commands without a golden line, as bytes: {missing:?}");

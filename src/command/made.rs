@@ -86,6 +86,7 @@ fn made(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
         | Command::Sort(_)
         | Command::Stream(_)
         | Command::Bound(_)
+        | Command::Bridge(_)
         | Command::Script(_) => None,
     };
     (one, &[])

@@ -8,6 +8,7 @@ pub mod arguments;
 pub mod bits;
 pub mod blocking;
 pub mod bound;
+pub mod bridge;
 pub mod counter;
 pub mod database;
 mod door;
@@ -103,6 +104,8 @@ pub enum Command {
     Sort(SortCommand),
     /// Streams.
     Stream(StreamCommand),
+    /// A step of the bridge to a Redis. It stands first in a transaction, which is aborted unless this is the next step.
+    Bridge(Box<bridge::BridgeMark>),
 }
 
 impl From<HashCommand> for Command {
@@ -191,6 +194,7 @@ impl Command {
             Self::Bits(command) => command.is_write(),
             Self::Sort(command) => command.is_write(),
             Self::Stream(command) => command.is_write(),
+            Self::Bridge(_) => true,
         }
     }
 

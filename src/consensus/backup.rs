@@ -165,7 +165,8 @@ impl Consensus {
     /// Safe.
     pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.confirm_read().await?;
-        Ok(self.pieces(|_| {}))
+        let snapshot = self.with_state(Keyspace::snapshot).without_bridge();
+        Ok(encode(self.shared.state.snapshot_meta(), snapshot))
     }
 
     /// The same as an RDB file, which Redis 5 and later load. What is bound to a process is not in it.
@@ -218,6 +219,11 @@ impl Consensus {
         });
         // In this order, so that the position is not behind what is in the snapshot.
         encode(state.snapshot_meta(), snapshot)
+    }
+
+    /// Looks at the state as this node has applied it.
+    pub(crate) fn with_state<R>(&self, look: impl FnOnce(&Keyspace) -> R) -> R {
+        self.shared.state.with(look)
     }
 
     /// Has `recorder` told of each change of the state from now on. The first one stays.

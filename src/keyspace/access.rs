@@ -55,7 +55,7 @@ impl<'a> Reader<'a> {
 
     /// What the clocks say to this read.
     pub(crate) const fn clocks(&self) -> Clocks {
-        Clocks { steady: self.at, offset: self.keyspace.offset }
+        Clocks { steady: self.at, ..self.keyspace.clocks() }
     }
 
     /// Tells whether a record is alive for this read. A key is gone when the log says so: that this read hides one earlier is

@@ -54,6 +54,8 @@ pub(crate) struct Clocks {
     pub(crate) steady: Timestamp,
     /// None as long as the log has not told it: then Unix time is taken for the steady one, as it was before there were two.
     pub(crate) offset: Option<UnixOffset>,
+    /// Whether deadlines pass. In the replica of a Redis none does.
+    pub(crate) expires: bool,
 }
 
 impl Clocks {
@@ -68,10 +70,11 @@ impl Clocks {
 
     /// Tells whether a deadline has passed.
     pub(crate) fn has_passed(self, deadline: Deadline) -> bool {
-        match deadline {
-            Deadline::Steady(at) => at <= self.steady,
-            Deadline::Unix(at) => at <= self.to_unix(self.steady),
-        }
+        self.expires
+            && match deadline {
+                Deadline::Steady(at) => at <= self.steady,
+                Deadline::Unix(at) => at <= self.to_unix(self.steady),
+            }
     }
 
     /// The earliest deadlines of both kinds that have not passed.
@@ -116,7 +119,8 @@ mod tests {
 
     #[test]
     fn a_correction_of_unix_time_moves_absolute_deadlines_alone() {
-        let before = Clocks { steady: at(1_000), offset: Some(UnixOffset::from_millis(500)) };
+        let before =
+            Clocks { steady: at(1_000), offset: Some(UnixOffset::from_millis(500)), expires: true };
         let (after, until) =
             (before.deadline(Expiry::After(100)), before.deadline(Expiry::At(1_600)));
         assert_eq!((after, until), (Deadline::Steady(at(1_100)), Deadline::Unix(at(1_600))));
@@ -143,7 +147,7 @@ mod tests {
 
     #[test]
     fn without_a_word_about_unix_time_both_kinds_are_the_same() {
-        let clocks = Clocks { steady: at(1_000), offset: None };
+        let clocks = Clocks { steady: at(1_000), offset: None, expires: true };
         assert_eq!(clocks.deadline(Expiry::At(1_600)), Deadline::Steady(at(1_600)));
         assert_eq!(clocks.instant(Deadline::Steady(at(7))), at(7));
     }

@@ -29,6 +29,9 @@ impl Keyspace {
     /// When the next key or field is due by the replicated clock, if any is.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
+        if self.is_replica() {
+            return None;
+        }
         let keys = self.databases.iter().flat_map(Database::first_due);
         let fields = self.databases.iter().flat_map(Database::first_due_fields);
         keys.chain(fields).map(|(deadline, _)| self.clocks().due(*deadline)).min()
@@ -41,7 +44,7 @@ impl Keyspace {
     }
 
     pub(super) const fn clocks(&self) -> Clocks {
-        Clocks { steady: self.now, offset: self.offset }
+        Clocks { steady: self.now, offset: self.offset, expires: !self.is_replica() }
     }
 
     /// Tells whether the log lets a record live: what it has once declared gone never comes back.

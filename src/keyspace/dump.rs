@@ -139,6 +139,15 @@ impl Reader<'_> {
     }
 }
 
+/// What `DUMP` gives for a value, in one step.
+pub(super) fn payload(value: &Value, clocks: Clocks) -> Vec<u8> {
+    let Written { kind, pieces } = Written::new(value, clocks);
+    let mut payload = vec![kind.number()];
+    pieces.for_each(|piece| payload.extend(piece));
+    rdb::end_payload(&mut payload);
+    payload
+}
+
 /// Makes a value of the keyspace.
 ///
 /// # Errors
@@ -198,10 +207,14 @@ impl Keyspace {
 }
 
 impl Snapshot {
+    pub(super) const fn clocks(&self) -> Clocks {
+        Clocks { steady: self.now, offset: self.offset, expires: true }
+    }
+
     /// Encodes all keys as an RDB file, piece by piece, which Redis 5 and later load. What is bound to a process is in it like
     /// everything else.
     pub fn redis_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
-        let clocks = Clocks { steady: self.now, offset: self.offset };
+        let clocks = self.clocks();
         let keys = (0_u8..).zip(&self.databases).flat_map(move |(number, (_, shards, _))| {
             let records = shards.iter().flat_map(|shard| shard.iter());
             let mut records = records.filter(move |(_, record)| record.is_live(clocks)).peekable();

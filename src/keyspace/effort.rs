@@ -122,6 +122,7 @@ impl Reader<'_> {
             }
             Command::Bound(BoundCommand::Exchange { fields, .. }) => fields.len(),
             Command::Bound(BoundCommand::SetField { .. })
+            | Command::Bridge(_)
             | Command::Inspect(_)
             | Command::Counter(_)
             | Command::Expire(_)

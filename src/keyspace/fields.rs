@@ -74,6 +74,9 @@ impl Due {
 
     /// How many fields have expired by these clocks.
     fn expired(&self, clocks: Clocks) -> usize {
+        if !clocks.expires {
+            return 0;
+        }
         let count = |set: &SortedSet, now: Timestamp| {
             set.ranks(&Span::Scores(Bound::Unbounded, Bound::Included(score(now)))).len()
         };

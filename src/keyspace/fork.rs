@@ -27,6 +27,7 @@ impl Keyspace {
             waits: self.waits.clone(),
             unconfirmed: self.unconfirmed.clone(),
             scripts: self.scripts.clone(),
+            bridge: self.bridge.clone(),
             notifications: Notifications::default(),
             removed: Removed::default(),
             elements: 0,

@@ -12,7 +12,9 @@ mod block;
 mod blocking;
 mod bound;
 mod bound_consumer;
+mod bridge;
 mod census;
+mod changes;
 mod chunks;
 #[cfg(test)]
 mod collection_tests;
@@ -86,6 +88,7 @@ use bytes::Bytes;
 
 use self::access::Writer;
 pub use self::answer::{Answer, ELEMENTS_MAX, too_many_elements};
+pub(crate) use self::changes::Change;
 use self::deletions::Deletions;
 pub use self::grown::Grown;
 use self::interpreter::Rehearsal;
@@ -107,6 +110,7 @@ pub use self::taken::{Left, Owner, Taken, TakenWhat};
 use self::unconfirmed::AllUnconfirmed;
 use self::value::{Record, Value};
 use self::wait::Waits;
+use crate::command::bridge::BridgeMark;
 use crate::command::entry::{Binding, DATABASES};
 use crate::command::{Action, Command, Entry, Operation, Reply, Request, Watched};
 use crate::ids::{NodeId, SessionId, WaitId};
@@ -142,6 +146,7 @@ pub struct Keyspace {
     waits: Waits,
     unconfirmed: AllUnconfirmed,
     scripts: ScriptStore,
+    bridge: Option<BridgeMark>,
     /// What is told of the entry that is applied now. No part of the state.
     notifications: Notifications,
     /// What it has removed, as far as that is large. No part of the state.
@@ -181,6 +186,8 @@ struct Effects {
     taken: Vec<(Owner, Vec<Taken>)>,
     /// Runs scripts, where an entry is tried before it is logged.
     rehearsal: Option<Rehearsal>,
+    /// Whether a step of the bridge is being applied.
+    is_bridged: bool,
 }
 
 /// What an entry did.
@@ -254,6 +261,7 @@ impl Keyspace {
             waits: Waits::default(),
             unconfirmed: AllUnconfirmed::new(),
             scripts: ScriptStore::default(),
+            bridge: None,
             notifications: Notifications::default(),
             removed: Removed::default(),
             elements: 0,
@@ -451,6 +459,10 @@ impl Keyspace {
         let reply = match request {
             Request::One(operation) => self.operation(session, session, operation, effects),
             Request::Transaction { watched, operations } => {
+                if let [Operation { command: Command::Bridge(mark), .. }, rest @ ..] = &**operations
+                {
+                    return self.bridge_step(mark, rest, effects);
+                }
                 if self.is_any_changed(watched) {
                     return Reply::NilArray;
                 }
@@ -477,6 +489,9 @@ impl Keyspace {
             return too_many_elements();
         }
         self.revision = self.revision.saturating_add(1);
+        if let Some(error) = self.refusal_of_replica(&operation.command, effects) {
+            return error.into();
+        }
         let owner = session.and_then(|session| match operation.binding {
             Binding::None => None,
             Binding::Node => Some(Owner { session, client: 0 }),
@@ -532,6 +547,9 @@ impl Keyspace {
     /// Gives elements to waiting clients, list by list as they became ready, the first comer first.
     fn serve_waits(&mut self, served: &mut Vec<(WaitId, Reply)>) {
         while let Some(place) = self.waits.next_ready() {
+            if self.is_replica() {
+                continue;
+            }
             self.serve_readers(&place, served);
             while let Some((id, wait)) = self.waits.first(&place, self.is_sorted(&place)) {
                 let wait = wait.clone();
@@ -566,6 +584,7 @@ impl Writer<'_> {
             Command::Bits(command) => self.bits(command),
             Command::Sort(command) => self.sort(command),
             Command::Stream(command) => self.stream(command),
+            Command::Bridge(_) => Err(crate::command::Error::Syntax),
         })
     }
 }

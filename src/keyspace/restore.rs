@@ -201,19 +201,22 @@ impl Restore {
         self.begin(item)
     }
 
+    fn start(&mut self, format: u16, now: Timestamp, revision: u64) -> Result<(), &'static str> {
+        if self.state == State::Started {
+            return Err("starts twice");
+        }
+        if !(FORMAT_OLDEST..=FORMAT).contains(&format) {
+            return Err("is of another format");
+        }
+        (self.keyspace.now, self.keyspace.revision) = (now, revision);
+        self.state = State::Started;
+        Ok(())
+    }
+
     /// Takes an item that belongs to nothing before it.
     fn begin(&mut self, item: Item) -> Result<(), &'static str> {
         match item {
-            Item::Start { format, now, revision } => {
-                if self.state == State::Started {
-                    return Err("starts twice");
-                }
-                if !(FORMAT_OLDEST..=FORMAT).contains(&format) {
-                    return Err("is of another format");
-                }
-                (self.keyspace.now, self.keyspace.revision) = (now, revision);
-                self.state = State::Started;
-            }
+            Item::Start { format, now, revision } => self.start(format, now, revision)?,
             Item::Database { number, swapped } => {
                 let home = self.keyspace.databases.get_mut(usize::from(number));
                 home.ok_or("names a database that does not exist")?.swapped = swapped;
@@ -246,6 +249,7 @@ impl Restore {
             }
             Item::UnixTime { offset } => self.keyspace.offset = Some(offset),
             Item::Until => self.is_until = true,
+            Item::Bridge(mark) => self.keyspace.bridge = Some(mark),
             Item::Script(body) => self.keyspace.scripts.keep(body),
             Item::Part(part) => self.open = Open::Part { part, bytes: BytesMut::new() },
             Item::Session { id, node, placement, nonce, last } => {

@@ -12,7 +12,7 @@
 //!          or those of a stream are History Block* (Group (Consumer Pending*)*)*
 //!          Part Deletions Piece*   Part Waits Piece*   Confirms*
 //!          (Until? (Unconfirmed Member+ | UnconfirmedSorted HeldMember+))*
-//!          Script*
+//!          Script* Bridge?
 //!          (Session (Batch Reply*)* Served*)*
 //! last     End with the number of chunks and items before it and the digest of those chunks
 //! ```
@@ -37,6 +37,7 @@ use super::value::{Record, Set, Value};
 use super::wait::Waits;
 use super::{Keyspace, Owner};
 use crate::codec;
+use crate::command::bridge::BridgeMark;
 use crate::command::list::End;
 use crate::command::{Reply, StreamId};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
@@ -129,6 +130,8 @@ pub(super) enum Item {
     Consumer { name: Bytes, seen: Timestamp, active: Option<Timestamp> },
     /// A pending entry.
     Pending { id: StreamId, given: Timestamp, deliveries: u64 },
+    /// What the last step of a bridge to a Redis has left.
+    Bridge(BridgeMark),
 }
 
 /// How a collection is kept.
@@ -159,7 +162,8 @@ pub struct Snapshot {
     deletions: Deletions,
     waits: Waits,
     unconfirmed: AllUnconfirmed,
-    scripts: ScriptStore,
+    pub(super) scripts: ScriptStore,
+    bridge: Option<BridgeMark>,
     sessions: Sessions,
 }
 
@@ -180,6 +184,7 @@ impl Keyspace {
             waits: self.waits.clone(),
             unconfirmed: self.unconfirmed.clone(),
             scripts: self.scripts.clone(),
+            bridge: self.bridge.clone(),
             sessions: self.sessions.clone(),
         }
     }
@@ -215,6 +220,11 @@ impl Snapshot {
         })
     }
 
+    /// The same for another cluster, which follows no Redis.
+    pub(crate) fn without_bridge(self) -> Self {
+        Self { bridge: None, ..self }
+    }
+
     /// A hash of all chunks: equal on nodes that applied the same entries. Cost: that of encoding everything.
     #[must_use]
     pub fn digest(&self) -> u64 {
@@ -240,6 +250,7 @@ impl Snapshot {
             .chain(self.waits.confirming().map(Item::Confirms))
             .chain(self.unconfirmed.iter().flat_map(unconfirmed_items))
             .chain(self.scripts.bodies().cloned().map(Item::Script))
+            .chain(self.bridge.clone().map(Item::Bridge))
             .chain(self.session_items())
     }
 
@@ -430,6 +441,7 @@ impl Item {
             | Self::Confirms(_)
             | Self::UnixTime { .. }
             | Self::Until
+            | Self::Bridge(_)
             | Self::History { .. }
             | Self::Pending { .. }
             | Self::End { .. } => 0,

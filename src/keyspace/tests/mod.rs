@@ -4,6 +4,7 @@
 
 mod bound;
 mod bound_model;
+mod bridge;
 mod deadlines;
 mod dump;
 mod fields;

@@ -278,7 +278,11 @@ pub(super) fn check_invariants(keyspace: &Keyspace) {
         assert_eq!(home.len(), home.iter().count());
         let timed = home.iter().filter(|(_, record)| record.deadline().is_some()).count();
         assert_eq!(
-            home.due(Clocks { steady: Timestamp::from_millis(u64::MAX), offset: None }),
+            home.due(Clocks {
+                steady: Timestamp::from_millis(u64::MAX),
+                offset: None,
+                expires: true
+            }),
             timed
         );
         let hashes = home.iter().flat_map(|(key, record)| {

@@ -1,0 +1,64 @@
+//! The keyspace as the replica of a Redis.
+//!
+//! Owns the steps of a bridge, and what others may do meanwhile. Invariant: while the cluster is not the primary, only these steps
+//! write keys, and no key expires. A command that prolongs a key may still be on its way.
+
+use super::{Effects, Keyspace};
+use crate::command::bridge::{BridgeMark, Primary};
+use crate::command::script::ScriptName;
+use crate::command::{BoundCommand, Command, Error, ListCommand, Operation, Reply};
+
+impl Keyspace {
+    /// What the last step of a bridge has left, if there ever was one.
+    #[must_use]
+    pub const fn bridge(&self) -> Option<&BridgeMark> {
+        self.bridge.as_ref()
+    }
+
+    pub(crate) fn has_script(&self, name: ScriptName) -> bool {
+        self.scripts.get(name).is_some()
+    }
+
+    pub(super) const fn is_replica(&self) -> bool {
+        matches!(self.bridge, Some(BridgeMark { primary: Primary::Redis | Primary::Neither, .. }))
+    }
+
+    /// Applies a step with its operations, if it is the next one. Replies with what they reply, and counts their errors.
+    pub(super) fn bridge_step(
+        &mut self,
+        mark: &BridgeMark,
+        operations: &[Operation],
+        effects: &mut Effects,
+    ) -> Reply {
+        if mark.step != self.bridge.as_ref().map_or(0, |last| last.step.saturating_add(1)) {
+            return Reply::NilArray;
+        }
+        self.bridge = Some(mark.clone());
+        effects.is_bridged = true;
+        let apply = |operation| self.operation(None, None, operation, effects);
+        let replies: Vec<_> = operations.iter().map(apply).collect();
+        effects.is_bridged = false;
+        if let Some(mark) = &mut self.bridge {
+            let errors = replies.iter().filter(|reply| matches!(reply, Reply::Error(_)));
+            mark.refused = mark.refused.saturating_add(errors.count() as u64);
+        }
+        Reply::Array(replies)
+    }
+
+    /// The error for a command that a replica does not take.
+    pub(super) fn refusal_of_replica(&self, command: &Command, effects: &Effects) -> Option<Error> {
+        if !self.is_replica() || effects.is_bridged || !command.is_write() {
+            return None;
+        }
+        // The calls of a script are judged one by one. The others only end what a client had begun.
+        let is_allowed = matches!(
+            command,
+            Command::Script(_)
+                | Command::Bound(BoundCommand::Release { .. })
+                | Command::List(ListCommand::EndWait { .. } | ListCommand::Settle { .. })
+        );
+        (!is_allowed).then_some(Error::text(
+            "READONLY the cluster follows a Redis; write to the node that follows, or run `quorate follow --promote`",
+        ))
+    }
+}
