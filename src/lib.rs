@@ -32,6 +32,7 @@
 //! ```
 
 pub mod adapters;
+pub mod bridge;
 pub mod codec;
 pub mod command;
 pub mod consensus;

@@ -42,6 +42,10 @@ fn main() -> ExitCode {
         }
         Some(Command::CheckConfig(flags)) => cli::settings::check_config(&flags.file)
             .and_then(|()| cli::answer(&format!("{}: ok\n", flags.file.display()))),
+        Some(Command::Follow(flags)) if flags.url.is_none() => {
+            cli::follow::steer(&flags).and_then(|text| cli::answer(&text))
+        }
+        Some(Command::Follow(flags)) => log_to_stderr().and_then(|()| cli::follow::run(&flags)),
         Some(Command::Dev(flags)) => log_to_stderr().and_then(|()| cli::dev::dev(&flags)),
         Some(Command::Serve(flags)) => log_to_stderr().and_then(|()| cli::serve::serve(&flags)),
         None => log_to_stderr().and_then(|()| cli::serve::serve(&arguments.serve)),

@@ -46,6 +46,8 @@ pub(crate) enum Command {
     Recover(Recover),
     /// Write the whole state of a running cluster to a file
     Backup(Backup),
+    /// Move from a running Redis to the cluster, or back, without a stop
+    Follow(Box<Follow>),
     /// Check a configuration file and say what is wrong with it
     CheckConfig(CheckConfig),
 }
@@ -104,7 +106,7 @@ pub(crate) struct Serve {
     #[arg(long)]
     pub(crate) no_resp: bool,
     /// The TCP address of the HTTP door [default: 127.0.0.1:7380]
-    #[arg(long, value_name = "IP:PORT", conflicts_with = "no_http")]
+    #[arg(long, value_name = "IP:PORT", conflicts_with = "no_http", value_parser = http_address)]
     pub(crate) http: Option<SocketAddr>,
     /// Keep the HTTP door closed
     #[arg(long)]
@@ -115,6 +117,36 @@ pub(crate) struct Serve {
 fn duration(text: &str) -> Result<Duration, String> {
     let input: StrDeserializer<'_, serde::de::value::Error> = text.into_deserializer();
     duration_text::deserialize(input).map_err(|error| error.to_string())
+}
+
+/// Reads `IP:PORT`, also in the form of a URL that the other commands take.
+fn http_address(text: &str) -> Result<SocketAddr, std::net::AddrParseError> {
+    let address = text.trim_start_matches("http://").trim_end_matches('/');
+    address.replacen("localhost:", "127.0.0.1:", 1).parse()
+}
+
+/// The arguments of `follow`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Follow {
+    /// Run a node with a bridge to this Redis: `redis://[[user]:password@]host[:port]`, or `rediss://` for TLS. Without a URL: show
+    /// or steer the bridge of the node at --http
+    #[arg(value_name = "URL", conflicts_with_all = ["promote", "demote"])]
+    pub(crate) url: Option<String>,
+    /// Let the cluster take the writes
+    #[arg(long)]
+    pub(crate) promote: bool,
+    /// Promote although Redis does not answer, or has something that the cluster has refused
+    #[arg(long, requires = "promote")]
+    pub(crate) force: bool,
+    /// Write the cluster's changes to the Redis. Without --promote the Redis must be empty, and gets all keys first
+    #[arg(long)]
+    pub(crate) write_back: bool,
+    /// After --write-back: let the Redis take the writes again
+    #[arg(long, conflicts_with_all = ["promote", "write_back"])]
+    pub(crate) demote: bool,
+    /// The flags of the node.
+    #[command(flatten)]
+    pub(crate) serve: Serve,
 }
 
 /// The flags of `dev`.
@@ -234,6 +266,9 @@ mod tests {
             "serve --resp localhost",
             "--bogus",
             "dev --nodes 0",
+            "follow redis://h --promote",
+            "follow --promote --demote",
+            "follow --force",
             "status --json --watch",
             "check-config",
             "--name a status",

@@ -7,6 +7,8 @@ pub(crate) mod arguments;
 pub(crate) mod backup;
 pub(crate) mod dev;
 pub(crate) mod files;
+pub(crate) mod follow;
+mod operator;
 pub(crate) mod recover;
 pub(crate) mod serve;
 pub(crate) mod settings;

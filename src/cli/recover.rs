@@ -3,29 +3,16 @@
 //! Owns the text that says what was done and what may be lost. Asks the HTTP door. Invariant: a refusal is shown in the node's
 //! own words, and nothing in an answer can move the terminal's cursor.
 
-use std::time::Duration;
-
 use serde_json::Value;
 
 use super::Failure;
 use super::arguments::Recover;
-
-const TIMEOUT: Duration = Duration::from_secs(30);
-const ANSWER_BYTES_MAX: u64 = 64 * 1024;
+use super::operator::{self, plain};
 
 /// Gives the text that answers `quorate recover`.
 pub(crate) fn recover(arguments: &Recover) -> Result<String, Failure> {
     let url = format!("{}/recover", arguments.http.trim_end_matches('/'));
-    let agent = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).proxy(None);
-    let agent: ureq::Agent = agent.http_status_as_error(false).build().into();
-    let failed = |error: ureq::Error| Failure::Fatal(format!("cannot ask {url}: {error}"));
-    let asked = agent.post(&url).header("quorate-recover", "yes").send_empty();
-    let mut response = asked.map_err(failed)?;
-    let limited = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
-    let text = limited.read_to_string().map_err(failed)?;
-    if response.status().as_u16() != 200 {
-        return Err(Failure::Fatal(plain(text.trim())));
-    }
+    let text = operator::ask(&url, Some(("quorate-recover", "yes")))?;
     let wrong = |error| Failure::Fatal(format!("{url} is no JSON: {error}"));
     Ok(told(&serde_json::from_str(&text).map_err(wrong)?))
 }
@@ -45,11 +32,6 @@ fn told(answer: &Value) -> String {
         at("last"),
         at("voters"),
     )
-}
-
-/// Takes out characters that steer a terminal.
-fn plain(text: &str) -> String {
-    text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@ use std::future::Future;
 use std::net::SocketAddr;
 
 use quorate::adapters::{http, resp};
+use quorate::bridge::Bridge;
 use quorate::node::Node;
 use quorate::rendezvous;
 use tokio::runtime::{Builder, Runtime};
@@ -20,7 +21,11 @@ use super::{Failure, files, settings};
 
 /// Runs one node until a signal asks it to leave.
 pub(crate) fn serve(flags: &Serve) -> Result<(), Failure> {
-    let settings = settings::settings(flags)?;
+    run(settings::settings(flags)?, flags)
+}
+
+/// The same, with settings that were read already.
+pub(crate) fn run(settings: Settings, flags: &Serve) -> Result<(), Failure> {
     let mut options = rendezvous::Options::default();
     if let Some(time) = flags.keep_state {
         options = options.keep_state(time);
@@ -29,7 +34,9 @@ pub(crate) fn serve(flags: &Serve) -> Result<(), Failure> {
     if !settings.can_be_joined() && meeting.is_none() {
         tracing::info!("no secret is given, so that no other node can join (see --secret-file)");
     }
-    files::raise(settings.resp.files_needed());
+    // Each client of a bridge has a connection to Redis.
+    let sides = if settings.bridge.url.is_some() { 2 } else { 1 };
+    files::raise(settings.resp.files_needed().saturating_mul(sides));
     let has_files = settings.node.certificate_file.is_some();
     runtime(Some(flags.threads.unwrap_or(1)))?.block_on(async {
         let mut signals = Signals::listen()?;
@@ -41,14 +48,15 @@ pub(crate) fn serve(flags: &Serve) -> Result<(), Failure> {
         let running = started?;
         let living = async {
             tokio::select! {
-                failure = running.live() => failure,
+                failure = running.live() => Err(failure),
+                Some(why) = async { Some(running.bridge.as_ref()?.failed().await) } => Ok(why),
                 never = reload(&running.node, hangups) => match never {},
             }
         };
-        if let Some(failure) = signals.unless(living).await {
-            return Err(failure);
-        }
-        signals.unless(running.leave()).await.ok_or_else(in_haste)
+        // A node whose bridge has failed is sound, and may have a vote to hand over.
+        let why = signals.unless(living).await.transpose()?;
+        signals.unless(running.leave()).await.ok_or_else(in_haste)?;
+        why.map_or(Ok(()), |why| Err(Failure::Fatal(why)))
     })
 }
 
@@ -82,6 +90,7 @@ pub(crate) fn in_haste() -> Failure {
 /// A node and its open doors.
 pub(crate) struct Running {
     pub(crate) node: Node,
+    bridge: Option<Bridge>,
     resp: Option<resp::Server>,
     http: Option<http::Server>,
 }
@@ -100,7 +109,7 @@ impl Running {
             }
             None => Node::start(config).await.map_err(|error| Failure::of_node(&error)),
         }?;
-        let mut running = Self { node, resp: None, http: None };
+        let mut running = Self { node, bridge: None, resp: None, http: None };
         if let Err(failure) = running.open(resp, http).await {
             running.leave().await;
             return Err(failure);
@@ -110,12 +119,15 @@ impl Running {
 
     async fn open(&mut self, resp: resp::Config, http: http::Config) -> Result<(), Failure> {
         let usage = |error: &dyn fmt::Display| Failure::Usage(error.to_string());
+        self.bridge = Bridge::start(&self.node).map_err(|error| usage(&error))?;
         if http.enabled {
-            let server = http::Server::bind(&self.node, &http).await;
+            let server =
+                http::Server::bind_with(self.node.clone(), self.bridge.clone(), &http).await;
             self.http = Some(server.map_err(|error| usage(&error))?);
         }
         if resp.enabled {
-            let server = resp::Server::bind(self.node.clone(), resp).await;
+            let server =
+                resp::Server::bind_with(self.node.clone(), self.bridge.clone(), resp).await;
             self.resp = Some(server.map_err(|error| usage(&error))?);
         }
         Ok(())
@@ -146,6 +158,9 @@ impl Running {
         self.node.hand_over().await;
         if let Some(resp) = self.resp {
             resp.shutdown().await;
+        }
+        if let Some(bridge) = &self.bridge {
+            bridge.finish().await;
         }
         self.node.leave().await;
         drop(self.http);

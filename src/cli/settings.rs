@@ -6,6 +6,7 @@
 use std::path::Path;
 
 use quorate::adapters::{http, resp};
+use quorate::bridge::Bridge;
 use quorate::codec;
 use quorate::node::config::File;
 
@@ -29,6 +30,7 @@ pub(crate) fn settings(flags: &Serve) -> Result<Settings, Failure> {
         flags.config.as_deref().map_or(String::new(), |path| format!("{}: ", path.display()));
     settings.check().map_err(|error| Failure::Usage(format!("{place}{error}")))?;
     settings.resp.check().map_err(|error| Failure::Usage(format!("{place}{error}")))?;
+    Bridge::check(&settings.bridge).map_err(|error| Failure::Usage(format!("{place}{error}")))?;
     Ok(settings)
 }
 

@@ -1,7 +1,7 @@
 //! Replies read back, as a client does.
 //!
-//! Owns [`Value`], the reply types of both protocol versions, and how one is taken off a read buffer. Serves tests and
-//! load clients; a door does not need it. Invariant: a reply is built only when all its bytes are here, so memory follows
+//! Owns [`Value`], the reply types of both protocol versions, and how one is taken off a read buffer. Serves the bridge,
+//! tests and load clients. Invariant: a reply is built only when all its bytes are here, so memory follows
 //! the bytes that arrived; nesting and length are bounded.
 
 use bytes::{Bytes, BytesMut};
@@ -87,6 +87,11 @@ pub fn decode_value(buffer: &mut BytesMut) -> Result<Option<Value>, ValueError> 
     let bytes = buffer.split_to(length).freeze();
     let mut reader = Reader { bytes, at: 0 };
     reader.value(DEPTH_MAX).map(Some)
+}
+
+/// Takes the bytes of the next reply off the front of `buffer`, at the cost of [`decode_value`].
+pub(crate) fn split_reply(buffer: &mut BytesMut) -> Result<Option<BytesMut>, ValueError> {
+    Ok(measure(buffer)?.map(|length| buffer.split_to(length)))
 }
 
 /// What one header line announces.

@@ -43,7 +43,7 @@ fn each_rule_finds_its_planted_violation() {
         (
             "src/adapters/resp/a.rs",
             "//! h\nuse crate::adapters::http::S;",
-            "'adapters/http' (floor 6)",
+            "'adapters/http' (floor 7)",
         ),
         (
             "src/consensus/replica/a.rs",

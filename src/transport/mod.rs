@@ -26,6 +26,7 @@ mod lanes;
 mod links;
 mod memory;
 mod notice;
+pub(crate) mod outside;
 mod pace;
 mod peer;
 #[cfg(feature = "redis")]

@@ -1,11 +1,12 @@
 //! The HTTP door: a page that shows the cluster, health, status, and figures for Prometheus.
 //!
-//! Owns the paths and `axum`. Changes nothing in the node, but for what `recover` says. Invariant: bounded in connections, in time and in
+//! Owns the paths and `axum`. Changes nothing in the node, but for what `recover` and `follow` say. Invariant: bounded in connections, in time and in
 //! request size; what changes the node or gives its data out is asked from this machine alone.
 
 mod backup;
 mod caller;
 mod config;
+mod follow;
 mod listener;
 mod metrics;
 mod page;
@@ -31,6 +32,7 @@ use self::caller::Caller;
 pub use self::config::Config;
 use self::listener::BoundedListener;
 use self::recover::Recover;
+use crate::bridge::Bridge;
 use crate::node::Node;
 use crate::node::status::{self, Status};
 
@@ -63,11 +65,17 @@ impl Server {
     /// # Errors
     /// When the address cannot be had.
     pub async fn bind(node: &Node, config: &Config) -> Result<Self, Error> {
-        Self::opening(node.clone(), config).await
+        Self::bind_with(node.clone(), None, config).await
     }
 
-    /// A plain function, so that the door is compiled here once and not again in each program.
-    fn opening(node: Node, config: &Config) -> BoxFuture<'_, Result<Self, Error>> {
+    /// The same for a node that may have a bridge, which `/follow` then shows and steers.
+    // A plain function, so that the door is compiled here once and not again in each program.
+    #[must_use]
+    pub fn bind_with(
+        node: Node,
+        bridge: Option<Bridge>,
+        config: &Config,
+    ) -> BoxFuture<'_, Result<Self, Error>> {
         let (asked, recovering) = (node.clone(), node.clone());
         let recover: Recover = Arc::new(move || {
             let node = recovering.clone();
@@ -78,7 +86,8 @@ impl Server {
             let page = page::router(node.clone(), config).map_err(failed)?;
             let backup = backup::router(node);
             let ask = Arc::new(move || asked.status());
-            Self::start(ask, recover, page.merge(backup), config).await
+            Self::start(ask, recover, page.merge(backup).merge(follow::router(bridge)), config)
+                .await
         })
     }
 

@@ -3,6 +3,7 @@
 //! Owns the order of replies between what the node answers, what was refused and what was published. Executes nothing.
 //! Invariant: there are as many slots for the node as requests, in the same order.
 
+use crate::bridge::Verbatim;
 use crate::command::{Operation, Request};
 use crate::pubsub::Draft;
 
@@ -12,6 +13,8 @@ pub(super) struct CommandBatch {
     /// What is published before the requests are executed.
     pub(super) drafts: Vec<Draft>,
     pub(super) requests: Vec<Request>,
+    /// The same as their client has sent them, if the node has a bridge.
+    pub(super) verbatim: Vec<Verbatim>,
     pub(super) slots: Vec<Slot>,
     /// How many bytes the requests have.
     bytes: usize,

@@ -5,45 +5,110 @@
 //! nothing that the client sends behind it runs.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
+use futures_util::future::BoxFuture;
 use tokio::sync::oneshot;
 use tokio::time::{sleep, sleep_until};
 
 use super::admit::Route;
 use super::drive::{Driver, End};
 use super::transaction::Transaction;
+use crate::bridge::{Pass, Verbatim};
 use crate::command::{Operation, Reply};
-use crate::node::Interrupt;
+use crate::consensus::Receipt;
+use crate::node::{self, Interrupt};
 use crate::pubsub::RequestError;
+
+/// How a wait has ended.
+enum Served {
+    Node(Result<(Reply, Option<Receipt>), node::Error>),
+    /// With these bytes from the Redis behind a bridge.
+    Redis(BytesMut),
+}
+
+impl Served {
+    fn is_unblocked(&self) -> bool {
+        match self {
+            Self::Node(Ok((Reply::Error(error), _))) => error.to_string().starts_with("UNBLOCKED"),
+            Self::Node(_) => false,
+            Self::Redis(reply) => reply.starts_with(b"-UNBLOCKED"),
+        }
+    }
+}
 
 impl Driver {
     /// Waits until the command is served, its time is up or somebody wakes the client, and writes the reply.
-    pub(super) async fn block(&mut self, operation: Operation, is_silent: bool) -> Result<(), End> {
-        let timeout = operation.command.timeout();
+    pub(super) async fn block(
+        &mut self,
+        operation: Operation,
+        verbatim: Option<Verbatim>,
+        is_silent: bool,
+    ) -> Result<(), End> {
         self.flush().await?;
         self.confirm()?;
         self.write().await?;
-        let (wake, woken) = oneshot::channel();
-        self.connection.card.begin_wait(wake);
+        // A wait that a bridge has ended begins again on the other side.
+        let served = loop {
+            let pass = self.connection.pass().await;
+            let is_recalled = Arc::new(AtomicBool::new(false));
+            let (wake, woken) = oneshot::channel();
+            self.connection.card.begin_wait(wake);
+            let for_redis = verbatim.as_ref().filter(|_| pass.as_ref().is_some_and(Pass::is_redis));
+            // Redis measures the time itself.
+            let asked =
+                interrupt(operation.command.timeout().filter(|_| for_redis.is_none()), woken);
+            let interrupt = or_recalled(asked, pass.as_ref(), Arc::clone(&is_recalled));
+            let served = self.wait(operation.clone(), for_redis, interrupt).await?;
+            self.connection.card.end_wait();
+            if !(is_recalled.load(Ordering::Relaxed) && served.is_unblocked()) {
+                break served;
+            }
+        };
+        match served {
+            Served::Node(Ok((reply, Some(receipt)))) => {
+                self.hand(reply, receipt, is_silent).await?
+            }
+            Served::Node(reply) => {
+                self.write_reply(reply.map(|(reply, _)| reply), is_silent).await;
+            }
+            Served::Redis(_) if is_silent => {}
+            Served::Redis(reply) => {
+                self.connection.out.add_bytes(reply);
+                self.drain().await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn wait(
+        &mut self,
+        operation: Operation,
+        for_redis: Option<&Verbatim>,
+        interrupt: BoxFuture<'static, Interrupt>,
+    ) -> Result<Served, End> {
+        if let Some(command) = for_redis
+            && let Some(mut proxy) = self.connection.proxy.take()
+        {
+            let reply = self.pump_until(Box::pin(proxy.wait(command, interrupt))).await;
+            self.connection.proxy = Some(proxy);
+            return reply.map(Served::Redis);
+        }
         let backend = Arc::clone(&self.connection.shared.backend);
-        let mut wait = backend.wait_unconfirmed(operation, Box::pin(interrupt(timeout, woken)));
-        let reply = loop {
+        self.pump_until(backend.wait_unconfirmed(operation, interrupt)).await.map(Served::Node)
+    }
+
+    async fn pump_until<T>(&mut self, mut wait: BoxFuture<'_, T>) -> Result<T, End> {
+        loop {
             tokio::select! {
                 biased;
-                reply = &mut wait => break reply,
+                reply = &mut wait => return Ok(reply),
                 // The end of the connection drops the wait, which ends it.
                 pumped = self.pump(true) => pumped?,
             }
-        };
-        self.connection.card.end_wait();
-        match reply {
-            Ok((reply, Some(receipt))) => return self.hand(reply, receipt, is_silent).await,
-            Ok((reply, None)) => self.write_reply(Ok(reply), is_silent).await,
-            Err(error) => self.write_reply(Err(error), is_silent).await,
-        };
-        Ok(())
+        }
     }
 
     /// QUORATE.REQUEST channel payload timeout-ms
@@ -153,4 +218,22 @@ async fn interrupt(timeout: Option<Duration>, woken: oneshot::Receiver<Interrupt
         Ok(how) = woken => how,
         else => std::future::pending().await,
     }
+}
+
+/// Also interrupts when a bridge wants its pass back, and notes that.
+fn or_recalled(
+    asked: impl Future<Output = Interrupt> + Send + 'static,
+    pass: Option<&Pass>,
+    is_recalled: Arc<AtomicBool>,
+) -> BoxFuture<'static, Interrupt> {
+    let Some(recalled) = pass.map(Pass::recalled) else { return Box::pin(asked) };
+    Box::pin(async move {
+        tokio::select! {
+            how = asked => how,
+            () = recalled => {
+                is_recalled.store(true, Ordering::Relaxed);
+                Interrupt::Error
+            }
+        }
+    })
 }

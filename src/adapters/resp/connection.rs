@@ -16,6 +16,7 @@ use super::registry::Card;
 use super::server::Shared;
 use super::transaction::Transaction;
 use super::turn::Turn;
+use crate::bridge::Proxy;
 use crate::command::{Reply, Watched};
 use crate::consensus::Client;
 use crate::node;
@@ -47,6 +48,8 @@ pub(super) struct Connection {
     pub(super) watched: Vec<Watched>,
     /// With what its writes go.
     pub(super) binder: Binder,
+    /// Its way to Redis, if the node has a bridge.
+    pub(super) proxy: Option<Box<Proxy>>,
     pub(super) listening: Listening,
     /// Where it is shown what clients send, since MONITOR.
     pub(super) monitor: Option<Monitor>,
@@ -74,6 +77,8 @@ impl Connection {
     pub(super) fn new(shared: Arc<Shared>, card: Arc<Card>, client: Client) -> Self {
         let binder = Binder::new(shared.patterns.clone(), client);
         let is_authenticated = shared.password.is_none();
+        let output_max = shared.config.output_max.as_u64();
+        let proxy = shared.bridge.as_ref().map(|bridge| Box::new(bridge.proxy(output_max)));
         Self {
             shared,
             card,
@@ -88,6 +93,7 @@ impl Connection {
             transaction: None,
             watched: Vec::new(),
             binder,
+            proxy,
             listening: Listening::default(),
             monitor: None,
             is_in_exec: false,

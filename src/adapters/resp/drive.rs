@@ -26,6 +26,7 @@ use super::reply;
 use super::slow_log::First;
 use super::transaction::Queued;
 use super::wire::Wire;
+use crate::bridge::Verbatim;
 use crate::command::table::Spec;
 use crate::command::{Command, Error, Reply};
 use crate::node;
@@ -182,17 +183,26 @@ impl Driver {
         self.show(route, &words);
         let connection = &mut self.connection;
         let is_queued = connection.queues(route);
+        if connection.proxy.is_some()
+            && !is_queued
+            && Box::pin(self.forward(route.name(), &words, is_silent)).await?
+        {
+            return Ok(());
+        }
         let bytes = words.iter().map(Bytes::len).fold(0, usize::saturating_add);
         match route {
             Route::Keyspace(spec) => {
                 if self.batch.requests.is_empty() && !is_queued {
                     self.first.keep(&words);
                 }
+                let verbatim = self.connection.verbatim(&words);
                 let made = command(spec, words).await;
                 if is_queued {
-                    return self.queue(made.into(), bytes, is_silent).await;
+                    let queued =
+                        made.map_or_else(Queued::Refused, |it| Queued::Command(it, verbatim));
+                    return self.queue(queued, bytes, is_silent).await;
                 }
-                self.take_for_node(spec.name, made, bytes, is_silent).await
+                self.take_for_node(spec.name, made, verbatim, bytes, is_silent).await
             }
             Route::Door(row) if is_queued => {
                 self.queue(Queued::Door(row, words), bytes, is_silent).await
@@ -218,6 +228,7 @@ impl Driver {
         &mut self,
         name: &str,
         made: Result<Command, Error>,
+        verbatim: Option<Verbatim>,
         bytes: usize,
         is_silent: bool,
     ) -> Result<(), End> {
@@ -228,8 +239,9 @@ impl Driver {
             Err(error) => return self.answer(Answer::Error(error.to_string()), is_silent).await,
         };
         if operation.command.is_blocking() {
-            return self.block(operation, is_silent).await;
+            return Box::pin(self.block(operation, verbatim, is_silent)).await;
         }
+        self.batch.verbatim.extend(verbatim);
         self.batch.push_operation(name, operation, bytes, is_silent);
         self.flush_if_full().await
     }
@@ -314,7 +326,8 @@ impl Driver {
             return Ok(());
         }
         let (gathers, mut size) = (self.batch.gathers(), 0usize);
-        let CommandBatch { drafts, requests, slots, .. } = std::mem::take(&mut self.batch);
+        let CommandBatch { drafts, requests, verbatim, slots, .. } =
+            std::mem::take(&mut self.batch);
         let backend = Arc::clone(&self.connection.shared.backend);
         let mut counts = Vec::with_capacity(drafts.len());
         for some in drafts.chunks((DELIVERIES / self.reach).max(1)) {
@@ -323,14 +336,24 @@ impl Driver {
         }
         drop(drafts);
         let mut counts = counts.into_iter();
-        let mut replies = Vec::new().into_iter();
+        let (mut replies, mut of_redis) = (Vec::new().into_iter(), Vec::new().into_iter());
         if !requests.is_empty() {
             let (began, more) = (Instant::now(), requests.len().saturating_sub(1));
-            replies = backend.execute(requests).await.into_iter();
+            let pass = self.connection.pass().await;
+            match self.connection.redis(pass.as_ref()) {
+                Some(redis) => of_redis = Box::pin(redis.execute(&verbatim)).await.into_iter(),
+                None => replies = backend.execute(requests).await.into_iter(),
+            }
             self.note_time(began.elapsed(), more);
         }
         for Slot { answer, is_silent } in slots {
             match answer {
+                Answer::Node if let Some(reply) = of_redis.next() => {
+                    size = size.saturating_add(reply.len());
+                    if !is_silent {
+                        self.connection.out.add_bytes(reply);
+                    }
+                }
                 Answer::Node => {
                     let reply = replies.next().unwrap_or(Err(node::Error::Stopped));
                     size = size.saturating_add(self.write_reply(reply, is_silent).await);

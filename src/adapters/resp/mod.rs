@@ -9,6 +9,7 @@ mod backend;
 mod batch;
 mod binding;
 mod blocking;
+mod bridged;
 mod commands;
 mod config;
 mod connection;

@@ -29,6 +29,7 @@ use super::registry::Registry;
 use super::slow_log::SlowLog;
 use super::stats::Stats;
 use super::wire::Wire;
+use crate::bridge::Bridge;
 use crate::node::Node;
 use crate::node::bind::Patterns;
 use crate::resp::Limits;
@@ -78,6 +79,7 @@ pub enum Error {
 /// What all connections of one door share.
 pub(super) struct Shared {
     pub(super) backend: Arc<dyn Backend>,
+    pub(super) bridge: Option<Bridge>,
     /// The longest key, in bytes.
     pub(super) key_max: usize,
     /// Which keys are bound without being asked.
@@ -112,19 +114,23 @@ impl Server {
     /// When the address cannot be had, or is reached by other machines without a password; when the password's file
     /// cannot be read.
     pub async fn bind(node: Node, config: Config) -> Result<Self, Error> {
-        Self::opening(Arc::new(node), config).await
+        Self::bind_with(node, None, config).await
     }
 
-    /// A plain function, so that the door is compiled here once and not again in each program.
-    fn opening(
-        backend: Arc<dyn Backend>,
+    /// The same for a node that may have a bridge. Commands on keys go to Redis while that takes the writes.
+    // A plain function, so that the door is compiled here once and not again in each program.
+    #[must_use]
+    pub fn bind_with(
+        node: Node,
+        bridge: Option<Bridge>,
         config: Config,
     ) -> BoxFuture<'static, Result<Self, Error>> {
-        Box::pin(Self::bind_backend(backend, config))
+        Box::pin(Self::bind_backend(Arc::new(node), bridge, config))
     }
 
     pub(super) async fn bind_backend(
         backend: Arc<dyn Backend>,
+        bridge: Option<Bridge>,
         mut config: Config,
     ) -> Result<Self, Error> {
         let password = admission(&config)?;
@@ -137,6 +143,7 @@ impl Server {
             key_max: backend.key_max(),
             patterns: backend.patterns(),
             backend,
+            bridge,
             password,
             address,
             clock: Clock::system(),

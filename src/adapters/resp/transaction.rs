@@ -7,6 +7,7 @@ use bytes::Bytes;
 
 use super::binding::{Binder, choice};
 use super::commands::Row;
+use crate::bridge::Verbatim;
 use crate::command::arguments::parse_integer;
 use crate::command::entry::DATABASES;
 use crate::command::{Command, Error, Request, Watched};
@@ -22,18 +23,12 @@ pub(super) struct Transaction {
 
 /// One queued command.
 pub(super) enum Queued {
-    /// For the node.
-    Command(Command),
+    /// For the node, or for the Redis behind its bridge.
+    Command(Command, Option<Verbatim>),
     /// Its words do not fit, which EXEC tells in its place.
     Refused(Error),
     /// For the door.
     Door(&'static Row, Vec<Bytes>),
-}
-
-impl From<Result<Command, Error>> for Queued {
-    fn from(made: Result<Command, Error>) -> Self {
-        made.map_or_else(Self::Refused, Self::Command)
-    }
 }
 
 /// What stands in one place of EXEC's array.
@@ -61,7 +56,7 @@ impl Transaction {
     /// Tells whether any of its commands writes or publishes.
     pub(super) fn writes(&self) -> bool {
         self.queued.iter().any(|queued| match queued {
-            Queued::Command(command) => command.is_write(),
+            Queued::Command(command, _) => command.is_write(),
             Queued::Refused(_) => false,
             Queued::Door(row, _) => matches!(row.name, "publish" | "spublish"),
         })
@@ -117,20 +112,23 @@ impl Transaction {
         watched: Vec<Watched>,
         mut database: u8,
         binder: &Binder,
-    ) -> (Vec<Slot>, Option<Request>) {
-        let mut operations = Vec::new();
+    ) -> (Vec<Slot>, Option<Request>, Vec<Verbatim>) {
+        let (mut operations, mut verbatim) = (Vec::new(), Vec::new());
         let mut chosen = binder.chosen;
         let slots = self
             .queued
             .into_iter()
             .map(|queued| match queued {
-                Queued::Command(command) => match binder.operation_as(chosen, database, command) {
-                    Ok(operation) => {
-                        operations.push(operation);
-                        Slot::Node
+                Queued::Command(command, sent) => {
+                    match binder.operation_as(chosen, database, command) {
+                        Ok(operation) => {
+                            operations.push(operation);
+                            verbatim.extend(sent.map(|sent| Verbatim { database, ..sent }));
+                            Slot::Node
+                        }
+                        Err(error) => Slot::Refused(error),
                     }
-                    Err(error) => Slot::Refused(error),
-                },
+                }
                 Queued::Refused(error) => Slot::Refused(error),
                 Queued::Door(row, words) => {
                     // A SELECT or QUORATE.BIND in between counts for what follows it.
@@ -145,7 +143,7 @@ impl Transaction {
             .collect();
         let is_needed = !operations.is_empty() || !watched.is_empty();
         let request = is_needed.then_some(Request::Transaction { watched, operations });
-        (slots, request)
+        (slots, request, verbatim)
     }
 }
 

@@ -3,6 +3,7 @@
 //! Owns the reading of the file. Each table of a room belongs to that room. Invariant: what [`File::from_toml`] gives out
 //! holds every relation that [`File::check`] knows; `config/node.toml` explains each key and equals the defaults, by a test.
 
+mod bridge;
 mod error;
 mod password;
 mod relations;
@@ -15,6 +16,7 @@ use std::path::PathBuf;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde::{Deserialize, Deserializer, Serialize};
 
+pub use self::bridge::BridgeConfig;
 pub use self::error::Error;
 pub use self::password::Password;
 pub use self::tables::{ClusterConfig, NodeConfig};
@@ -52,6 +54,8 @@ pub struct File<R, H> {
     pub scripts: scripts::Config,
     /// Messages to listeners.
     pub pubsub: pubsub::Config,
+    /// The bridge to a Redis. Like the doors, it is started by the program and not by the node.
+    pub bridge: BridgeConfig,
     /// The Redis door.
     pub resp: R,
     /// The door for health, status and metrics.
@@ -111,6 +115,7 @@ impl<R, H> File<R, H> {
             consensus,
             scripts,
             pubsub,
+            bridge,
             resp,
             http,
         } = self;
@@ -124,6 +129,7 @@ impl<R, H> File<R, H> {
             consensus,
             scripts,
             pubsub,
+            bridge,
             resp: no_resp,
             http: no_http,
         };

@@ -32,6 +32,11 @@ impl Password {
         Ok(Self::new(text.trim().to_owned()))
     }
 
+    /// Gives the text, for a server that asks for it.
+    pub(crate) fn reveal(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+
     /// Tells whether there is nothing to know.
     #[must_use]
     pub const fn is_empty(&self) -> bool {

@@ -10,6 +10,7 @@ use super::super::connection::Connection;
 use super::super::reply;
 use super::super::transaction::{Slot, Transaction};
 use super::{MANY, Row, UNQUEUED};
+use crate::bridge::Verbatim;
 use crate::command::{Reply, Watched};
 use crate::node;
 
@@ -56,9 +57,23 @@ async fn watch(connection: &mut Connection, words: &[Bytes]) {
             .error(&format!("ERR {count} watched keys exceed limit of {WATCHED_MAX}"));
     }
     let database = connection.database;
-    let revision = match connection.shared.backend.watch(database, keys).await {
-        Ok(revision) => revision,
-        Err(error) => return connection.node_error(&error),
+    let (pass, is_first) = (connection.pass().await, connection.watched.is_empty());
+    if is_first && let Some((proxy, pass)) = connection.proxy.as_mut().zip(pass.as_ref()) {
+        proxy.begin_watch(pass);
+    }
+    let revision = if let Some(redis) = connection.redis(pass.as_ref()) {
+        // Redis has not heard of an UNWATCH or a DISCARD.
+        let all = is_first.then(|| vec!["UNWATCH".into()]).into_iter().chain([words.to_vec()]);
+        let all: Vec<_> = all.map(|words| Verbatim { database, words }).collect();
+        match redis.execute(&all).await.pop() {
+            Some(error) if error.starts_with(b"-") => return connection.out.add_bytes(error),
+            _ => 0,
+        }
+    } else {
+        match connection.shared.backend.watch(database, keys).await {
+            Ok(revision) => revision,
+            Err(error) => return connection.node_error(&error),
+        }
     };
     for key in keys {
         let key = key.clone();
@@ -75,9 +90,20 @@ async fn exec(connection: &mut Connection) {
     if transaction.is_refused() {
         return connection.error("EXECABORT Transaction discarded because of previous errors.");
     }
-    let (slots, request) = transaction.split(watched, connection.database, &connection.binder);
-    let mut replies = Vec::new().into_iter();
-    if let Some(request) = request {
+    let (pass, is_watched) = (connection.pass().await, !watched.is_empty());
+    let bridged = connection.proxy.as_ref().zip(pass.as_ref());
+    if is_watched && bridged.is_some_and(|(proxy, pass)| !proxy.is_watching(pass)) {
+        return connection.reply().nil_array();
+    }
+    let (slots, request, verbatim) =
+        transaction.split(watched, connection.database, &connection.binder);
+    let (mut replies, mut of_redis) = (Vec::new().into_iter(), Vec::new().into_iter());
+    if let Some(redis) = connection.redis(pass.as_ref()) {
+        match Box::pin(redis.transact(&verbatim, is_watched)).await {
+            Ok(items) => of_redis = items.into_iter(),
+            Err(reply) => return connection.out.add_bytes(reply),
+        }
+    } else if let Some(request) = request {
         let answer = connection.shared.backend.execute(vec![request]).await.pop();
         match answer.unwrap_or(Err(node::Error::Stopped)) {
             Ok(Reply::Array(items)) => replies = items.into_iter(),
@@ -90,6 +116,7 @@ async fn exec(connection: &mut Connection) {
             Err(error) => return connection.node_error(&error),
         }
     }
+    drop(pass);
     // Pushes wait until the door has written the array or left it out.
     connection.reply().array(slots.len());
     connection.is_in_exec = true;
@@ -97,6 +124,7 @@ async fn exec(connection: &mut Connection) {
     for slot in slots {
         connection.turn.spend(1).await;
         match slot {
+            Slot::Node if let Some(reply) = of_redis.next() => connection.out.add_bytes(reply),
             Slot::Node => {
                 let reply = replies.next().unwrap_or(Reply::Nil);
                 let own = reply::size(&reply, &mut connection.turn).await;

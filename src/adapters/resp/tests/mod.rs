@@ -246,7 +246,7 @@ impl Door {
             Config { listen: SocketAddr::from(([127, 0, 0, 1], 0)), ..Config::default() };
         change(&mut config);
         let backend: Arc<dyn Backend> = Arc::clone(&node) as _;
-        let server = Server::bind_backend(backend, config).await.unwrap();
+        let server = Server::bind_backend(backend, None, config).await.unwrap();
         Self { server, node }
     }
 

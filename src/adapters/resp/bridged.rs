@@ -1,0 +1,53 @@
+//! A connection at a node that has a bridge to a Redis.
+//!
+//! Owns which commands go to Redis while that takes the writes: those on keys, and the few that are named here. Logins and
+//! subscriptions stay at the door, so no client is disconnected when the side changes. Invariant: a pass is never held while the door
+//! waits for a client to read.
+
+use bytes::Bytes;
+
+use super::connection::Connection;
+use super::drive::{Driver, End};
+use crate::bridge::{Pass, Proxy, Verbatim};
+
+/// Commands of the door for which Redis knows better.
+const FORWARDED: [&str; 4] = ["pubsub|channels", "pubsub|numsub", "script|kill", "spublish"];
+
+impl Connection {
+    /// Keeps the words of a command, if they may have to go to Redis.
+    pub(super) fn verbatim(&self, words: &[Bytes]) -> Option<Verbatim> {
+        self.proxy.as_ref().map(|_| Verbatim { database: self.database, words: words.to_vec() })
+    }
+
+    /// Waits until commands may run. None without a bridge.
+    pub(super) async fn pass(&mut self) -> Option<Pass> {
+        Some(Box::pin(self.proxy.as_mut()?.pass(self.version)).await)
+    }
+
+    /// The way to Redis, if commands go there.
+    pub(super) fn redis(&mut self, pass: Option<&Pass>) -> Option<&mut Proxy> {
+        self.proxy.as_deref_mut().filter(|_| pass.is_some_and(Pass::is_redis))
+    }
+}
+
+impl Driver {
+    /// Has Redis answer a command of the door, if it should. Tells whether it did.
+    pub(super) async fn forward(
+        &mut self,
+        name: &str,
+        words: &[Bytes],
+        is_silent: bool,
+    ) -> Result<bool, End> {
+        if !FORWARDED.contains(&name) {
+            return Ok(false);
+        }
+        self.flush().await?;
+        let connection = &mut self.connection;
+        let (command, pass) = (connection.verbatim(words), connection.pass().await);
+        let Some(redis) = connection.redis(pass.as_ref()) else { return Ok(false) };
+        let reply = redis.execute(command.as_slice()).await.pop();
+        drop(pass);
+        connection.out.add_bytes(reply.filter(|_| !is_silent).unwrap_or_default());
+        self.drain().await.map(|()| true)
+    }
+}

@@ -1,0 +1,194 @@
+//! One connection to Redis.
+//!
+//! Owns its bytes in both directions, and the login. Does not know what they are for. Invariant: bytes that were read and not
+//! taken stay in the buffer, also when a wait is cancelled.
+
+use std::io;
+use std::time::Duration;
+
+use bytes::BytesMut;
+use futures_util::FutureExt;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::address::Address;
+use super::error::Error;
+use crate::resp::{Encoder, Value, Version, decode_value, split_reply};
+
+/// What `CLIENT LIST` of the Redis calls these connections.
+pub(super) const NAME: &str = "quorate-bridge";
+/// How long a connection and its login may take.
+const OPEN_MAX: Duration = Duration::from_secs(5);
+/// How long Redis may be silent when it owes something. Source: Redis 7.2, `repl-timeout`.
+pub(super) const QUIET_MAX: Duration = Duration::from_secs(60);
+/// How long to wait before a broken connection is made again.
+pub(super) const RETRY: Duration = Duration::from_millis(250);
+
+trait Socket: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
+impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Socket for T {}
+
+/// Commands that are sent together.
+#[derive(Debug, Default)]
+pub(super) struct Pipeline {
+    pub(super) bytes: BytesMut,
+    pub(super) count: usize,
+}
+
+impl Pipeline {
+    pub(super) fn of(words: &[&[u8]]) -> Self {
+        let mut pipeline = Self::default();
+        pipeline.push(words);
+        pipeline
+    }
+
+    pub(super) fn push(&mut self, words: &[&[u8]]) {
+        let mut encoder = Encoder::new(&mut self.bytes, Version::Resp2);
+        encoder.array(words.len());
+        words.iter().for_each(|word| encoder.bulk(word));
+        self.count = self.count.saturating_add(1);
+    }
+
+    pub(super) fn select(&mut self, database: u8) {
+        self.push(&[b"SELECT", database.to_string().as_bytes()]);
+    }
+}
+
+/// A connection that is logged in.
+pub(super) struct Link {
+    socket: Box<dyn Socket>,
+    pub(super) buffer: BytesMut,
+}
+
+/// Gives up `work` after `most`.
+pub(super) async fn within<T>(
+    most: Duration,
+    work: impl Future<Output = Result<T, Error>>,
+) -> Result<T, Error> {
+    timeout(most, work).await.map_err(|_| silent(most))?
+}
+
+pub(super) fn silent(time: Duration) -> Error {
+    io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {time:?}")).into()
+}
+
+impl Link {
+    pub(super) async fn open(address: &Address) -> Result<Self, Error> {
+        within(OPEN_MAX, Box::pin(Self::log_in(address))).await
+    }
+
+    async fn log_in(address: &Address) -> Result<Self, Error> {
+        let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
+        stream.set_nodelay(true)?;
+        let pause = Duration::from_secs(5);
+        let keepalive = TcpKeepalive::new().with_time(pause).with_interval(pause);
+        SockRef::from(&stream).set_tcp_keepalive(&keepalive)?;
+        let socket: Box<dyn Socket> = match &address.tls {
+            Some(tls) => Box::new(tls.connect(&address.host, stream).await?),
+            None => Box::new(stream),
+        };
+        let mut link = Self { socket, buffer: BytesMut::new() };
+        if let Some(password) = &address.password {
+            let user = address.user.as_deref().map(str::as_bytes);
+            link.ask(&[&[&b"AUTH"[..]], user.as_slice(), &[password.reveal()]].concat()).await?;
+        }
+        // A user who may not name a connection can still follow.
+        link.send(&Pipeline::of(&[b"CLIENT", b"SETNAME", NAME.as_bytes()])).await?;
+        link.frame().await?;
+        Ok(link)
+    }
+
+    pub(super) async fn send(&mut self, pipeline: &Pipeline) -> Result<(), Error> {
+        within(QUIET_MAX, async {
+            self.socket.write_all(&pipeline.bytes).await?;
+            Ok(self.socket.flush().await?)
+        })
+        .await
+    }
+
+    /// Sends commands and gives the last reply. Fails at the first reply that is an error.
+    pub(super) async fn run(&mut self, pipeline: &Pipeline) -> Result<Value, Error> {
+        self.send(pipeline).await?;
+        let mut last = Value::Nil;
+        for _ in 0..pipeline.count {
+            last = within(QUIET_MAX, self.value()).await?;
+        }
+        Ok(last)
+    }
+
+    pub(super) async fn ask(&mut self, words: &[&[u8]]) -> Result<Value, Error> {
+        self.run(&Pipeline::of(words)).await
+    }
+
+    /// Asks for a text, such as that of `INFO`.
+    pub(super) async fn text(&mut self, words: &[&[u8]]) -> Result<String, Error> {
+        let reply = self.ask(words).await?;
+        let Value::Bulk(text) = reply else {
+            return Err(Error::redis(format!("{reply:?}").as_bytes()));
+        };
+        Ok(String::from_utf8_lossy(&text).into_owned())
+    }
+
+    /// Waits for the next reply, unless it is an error. Cancel safety: safe.
+    pub(super) async fn value(&mut self) -> Result<Value, Error> {
+        match decode_value(&mut self.frame().await?).map_err(io::Error::other)? {
+            Some(Value::Error(text)) => Err(Error::redis(&text)),
+            value => Ok(value.unwrap_or(Value::Nil)),
+        }
+    }
+
+    /// Waits for the bytes of the next reply. Cancel safety: safe.
+    pub(super) async fn frame(&mut self) -> Result<BytesMut, Error> {
+        tokio::task::coop::consume_budget().await;
+        loop {
+            if let Some(frame) = split_reply(&mut self.buffer).map_err(io::Error::other)? {
+                return Ok(frame);
+            }
+            if self.buffer.len() > 64 * 1024 {
+                // Each look at a large reply takes a while.
+                tokio::task::yield_now().await;
+            }
+            self.fill().await?;
+        }
+    }
+
+    /// Waits for more bytes. Cancel safety: safe.
+    pub(super) async fn fill(&mut self) -> Result<(), Error> {
+        self.buffer.reserve(self.buffer.len().max(8 * 1024));
+        match self.socket.read_buf(&mut self.buffer).await? {
+            0 => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "Redis has closed it").into()),
+            _ => Ok(()),
+        }
+    }
+
+    /// Drops what has arrived. Fails if the connection is known to be closed.
+    pub(super) fn discard(&mut self) -> Result<(), Error> {
+        while self.fill().now_or_never().transpose()?.is_some() {
+            self.buffer.clear();
+        }
+        Ok(())
+    }
+
+    /// Waits for the next line. Skips the empty ones, by which Redis says that it is still at work.
+    pub(super) async fn line(&mut self) -> Result<String, Error> {
+        const LINE_MAX: usize = 4096;
+        loop {
+            if let Some(end) = memchr::memchr(b'\n', &self.buffer) {
+                let line = self.buffer.split_to(end.saturating_add(1));
+                if !line.trim_ascii().is_empty() {
+                    return Ok(String::from_utf8_lossy(line.trim_ascii()).into_owned());
+                }
+            } else if self.buffer.len() > LINE_MAX {
+                return Err(Error::redis(&self.buffer));
+            } else {
+                within(QUIET_MAX, self.fill()).await?;
+            }
+        }
+    }
+}
+
+/// The value of a field in the text of `INFO`.
+pub(super) fn field<'a>(info: &'a str, name: &str) -> Option<&'a str> {
+    info.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(':'))
+}

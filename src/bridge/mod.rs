@@ -1,0 +1,125 @@
+//! A bridge to a running Redis, over which a deployment moves to the cluster and back without a stop.
+//!
+//! Owns the connections to Redis, and the change of the side that takes writes. Does not know doors or the command line.
+//! Invariant: one side takes writes at any time, and the other one is its copy.
+//!
+//! ```text
+//!  clients of this node ─► switch ─┬─► proxy ─► Redis ─► replica ─► steps ─► cluster      Redis takes the writes
+//!                                  └─► cluster ─► write_back ─► Redis                     the cluster takes them
+//!  messages, subscribers           Redis ◄─► cluster                                      in both cases
+//! ```
+
+mod address;
+mod error;
+mod link;
+mod messages;
+mod parts;
+mod proxy;
+mod replica;
+mod shared;
+mod snapshot;
+mod stages;
+mod steps;
+mod subscribers;
+mod switch;
+mod write_back;
+
+use std::sync::Arc;
+
+use parking_lot::Mutex;
+use tokio::sync::{mpsc, oneshot, watch};
+use tokio::task::JoinSet;
+
+use self::address::Address;
+pub use self::error::Error;
+pub(crate) use self::proxy::{Proxy, Verbatim};
+use self::shared::{Activity, Shared};
+use self::stages::Asker;
+pub use self::stages::Order;
+pub(crate) use self::switch::Pass;
+use self::switch::Switch;
+use crate::node::config::BridgeConfig;
+use crate::node::{self, Node};
+
+/// The bridge of a node. Cheap to clone; it ends when the last clone is dropped.
+#[derive(Clone, Debug)]
+pub struct Bridge {
+    shared: Arc<Shared>,
+    orders: mpsc::Sender<(Order, Asker)>,
+    failure: watch::Receiver<Option<String>>,
+    _task: Arc<JoinSet<()>>,
+}
+
+impl Bridge {
+    /// Checks the URL and the files of a configuration.
+    ///
+    /// # Errors
+    /// [`Error::Url`] and [`Error::File`].
+    pub fn check(config: &BridgeConfig) -> Result<(), Error> {
+        Address::read(config).map(drop)
+    }
+
+    /// Starts the bridge that the node's configuration names, if it names one.
+    ///
+    /// # Errors
+    /// As [`Bridge::check`]. What goes wrong later is told by [`Bridge::failed`].
+    pub fn start(node: &Node) -> Result<Option<Self>, Error> {
+        let Some(address) = Address::read(&node.config().bridge)? else { return Ok(None) };
+        let (switch, held) = Switch::new();
+        let activity = Mutex::new(Activity::Starting);
+        let shared = Arc::new(Shared { node: node.clone(), address, switch, activity });
+        let (orders, inbox) = mpsc::channel(1);
+        let (failed, failure) = watch::channel(None);
+        let running = Box::pin(stages::run(Arc::clone(&shared), held, inbox));
+        let mut task = JoinSet::new();
+        task.spawn(async move {
+            let Err(error) = running.await;
+            failed.send_replace(Some(error.to_string()));
+        });
+        Ok(Some(Self { shared, orders, failure, _task: Arc::new(task) }))
+    }
+
+    /// Tells what it is doing, in one line. The first word is `starting`, `loading`, `following`, `promoted`, `copying`, `writing`
+    /// or `disconnected`.
+    #[must_use]
+    pub fn status(&self) -> String {
+        self.shared.to_string()
+    }
+
+    /// Carries out an order. Gives a warning for the operator, if there is one.
+    ///
+    /// # Errors
+    /// When it was not carried out. The same side as before takes the writes.
+    ///
+    /// # Cancel safety
+    /// An order that was begun is completed.
+    pub async fn order(&self, order: Order) -> Result<Option<String>, Error> {
+        let (asker, outcome) = oneshot::channel();
+        self.orders.send((order, asker)).await.map_err(|_| node::Error::Stopped)?;
+        outcome.await.map_err(|_| node::Error::Stopped)?
+    }
+
+    /// Sends Redis the last changes, if the bridge writes back. For a node that is about to leave.
+    pub async fn finish(&self) {
+        let writes_back = *self.shared.activity.lock() == Activity::WritingBack;
+        let end = Order::Promote { force: false, write_back: false };
+        if writes_back && let Ok(Some(warning)) = self.order(end).await {
+            tracing::warn!("bridge: {warning}");
+        }
+    }
+
+    /// Waits until the bridge cannot go on; gives why. The node's Redis door must close then.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn failed(&self) -> String {
+        let mut failure = self.failure.clone();
+        let why = failure.wait_for(Option::is_some).await.ok().and_then(|why| why.clone());
+        format!("bridge to {}: {}", self.shared.address, why.as_deref().unwrap_or("it has ended"))
+    }
+
+    /// Makes the way of one client, whose replies may have `replies_max` bytes at a time.
+    pub(crate) fn proxy(&self, replies_max: u64) -> Proxy {
+        Proxy::new(Arc::clone(&self.shared), replies_max)
+    }
+}

@@ -1,0 +1,234 @@
+//! One client's commands on their way to Redis, while Redis takes the writes.
+//!
+//! Owns the client's connection to Redis, with its protocol version and its watches. Replies stay the bytes that Redis has sent.
+//! Invariant: each command gets one reply, and none is sent twice. An error of the bridge says what is known of the effect.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::{Buf, Bytes, BytesMut};
+use tokio::time::timeout;
+
+use super::error::Error;
+use super::link::{Link, Pipeline, QUIET_MAX, within};
+use super::shared::Shared;
+use super::switch::Pass;
+use crate::command::ScriptCommand;
+use crate::command::script::ScriptName;
+use crate::node::Interrupt;
+use crate::resp::{Encoder, Value, Version, split_reply};
+
+/// How soon Redis is asked again to unblock a client. The first request may overtake the command that blocks.
+const UNBLOCK_AGAIN: Duration = Duration::from_millis(20);
+
+/// A command as its client has sent it.
+#[derive(Debug)]
+pub(crate) struct Verbatim {
+    pub(crate) database: u8,
+    pub(crate) words: Vec<Bytes>,
+}
+
+/// The connection to Redis.
+struct Upstream {
+    link: Link,
+    /// Its `CLIENT ID`.
+    id: i64,
+    version: Version,
+    database: u8,
+}
+
+/// The way of one client to the side that takes writes.
+pub(crate) struct Proxy {
+    shared: Arc<Shared>,
+    upstream: Option<Upstream>,
+    version: Version,
+    /// How many bytes the replies to one call may have.
+    replies_max: u64,
+    /// The turn of the switch in which the client began to watch keys. None if the watch was lost with a connection.
+    watched_in: Option<u64>,
+}
+
+impl Proxy {
+    pub(super) const fn new(shared: Arc<Shared>, replies_max: u64) -> Self {
+        Self { shared, upstream: None, version: Version::Resp2, replies_max, watched_in: None }
+    }
+
+    /// Waits until commands may run, and tells where. Replies of Redis will be in `version`.
+    pub(crate) async fn pass(&mut self, version: Version) -> Pass {
+        self.version = version;
+        let pass = self.shared.switch.pass().await;
+        if !pass.is_redis() {
+            self.upstream = None;
+        } else if self.upstream.as_mut().is_none_or(|it| it.link.discard().is_err()) {
+            (self.upstream, self.watched_in) = (None, None);
+        }
+        pass
+    }
+
+    /// Notes that the client watches its first keys.
+    pub(crate) fn begin_watch(&mut self, pass: &Pass) {
+        self.watched_in = Some(pass.turns());
+    }
+
+    /// Tells whether the side that takes writes has seen all changes since [`Proxy::begin_watch`].
+    pub(crate) fn is_watching(&self, pass: &Pass) -> bool {
+        self.watched_in == Some(pass.turns())
+    }
+
+    /// Runs commands of one database, and gives their replies.
+    pub(crate) async fn execute(&mut self, commands: &[Verbatim]) -> Vec<BytesMut> {
+        let Some(first) = commands.first() else { return Vec::new() };
+        self.keep_scripts(commands).await;
+        let mut pipeline = Pipeline::default();
+        commands.iter().for_each(|command| push(&mut pipeline, command));
+        self.exchange(first.database, &pipeline).await
+    }
+
+    /// Runs a transaction. Gives the replies of its commands, or the reply to `EXEC` if it has not run.
+    pub(crate) async fn transact(
+        &mut self,
+        commands: &[Verbatim],
+        is_watched: bool,
+    ) -> Result<Vec<BytesMut>, BytesMut> {
+        self.keep_scripts(commands).await;
+        let mut pipeline =
+            if is_watched { Pipeline::default() } else { Pipeline::of(&[b"UNWATCH"]) };
+        pipeline.push(&[b"MULTI"]);
+        for command in commands {
+            pipeline.select(command.database);
+            push(&mut pipeline, command);
+        }
+        pipeline.push(&[b"EXEC"]);
+        // The connection is in this database afterwards, whether the transaction runs or not.
+        let database = commands.last().map_or(0, |command| command.database);
+        let mut reply = self.exchange(database, &pipeline).await.pop().unwrap_or_default();
+        let head = format!("*{}\r\n", commands.len().saturating_mul(2));
+        if !reply.starts_with(head.as_bytes()) {
+            return Err(reply);
+        }
+        reply.advance(head.len());
+        Ok(std::iter::from_fn(|| split_reply(&mut reply).ok()?).skip(1).step_by(2).collect())
+    }
+
+    /// Runs a command that blocks, until Redis replies. `interrupt` makes it reply early.
+    ///
+    /// Cancel safety: the connection to Redis ends, and the wait with it.
+    pub(crate) async fn wait(
+        &mut self,
+        command: &Verbatim,
+        interrupt: impl Future<Output = Interrupt>,
+    ) -> BytesMut {
+        let mut pipeline = Pipeline::default();
+        push(&mut pipeline, command);
+        let mut upstream = match self.send(command.database, &pipeline).await {
+            Ok(upstream) => upstream,
+            Err(reply) => return reply,
+        };
+        let reply = tokio::select! {
+            reply = upstream.link.frame() => reply,
+            how = interrupt => within(QUIET_MAX, self.unblock(&mut upstream, how)).await,
+        };
+        self.upstream = reply.is_ok().then_some(upstream);
+        reply.unwrap_or_else(|error| unknown(&error))
+    }
+
+    async fn unblock(&self, upstream: &mut Upstream, how: Interrupt) -> Result<BytesMut, Error> {
+        let how: &[u8] = if how == Interrupt::Error { b"ERROR" } else { b"TIMEOUT" };
+        let (mut other, id) = (self.shared.link().await?, upstream.id.to_string());
+        loop {
+            other.ask(&[b"CLIENT", b"UNBLOCK", id.as_bytes(), how]).await?;
+            if let Ok(reply) = timeout(UNBLOCK_AGAIN, upstream.link.frame()).await {
+                return reply;
+            }
+        }
+    }
+
+    async fn exchange(&mut self, database: u8, pipeline: &Pipeline) -> Vec<BytesMut> {
+        let mut upstream = match self.send(database, pipeline).await {
+            Ok(upstream) => upstream,
+            Err(reply) => return vec![reply; pipeline.count],
+        };
+        let (mut replies, mut size, limit) = (Vec::new(), 0_u64, self.replies_max);
+        while replies.len() < pipeline.count {
+            let reply = match within(QUIET_MAX, upstream.link.frame()).await {
+                Ok(reply) => reply,
+                Err(error) => {
+                    replies.resize(pipeline.count, unknown(&error));
+                    return replies;
+                }
+            };
+            size = size.saturating_add(reply.len() as u64);
+            replies.push(if size <= limit { reply } else { too_large(size, limit) });
+        }
+        self.upstream = Some(upstream);
+        replies
+    }
+
+    /// Sends commands. Gives the connection, to be put back when their replies are read, or else the reply to each.
+    async fn send(&mut self, database: u8, pipeline: &Pipeline) -> Result<Upstream, BytesMut> {
+        let refused = |error| error_reply(&format!("TRYAGAIN {error}; the command had no effect"));
+        let mut upstream = self.prepare(database).await.map_err(refused)?;
+        upstream.link.send(pipeline).await.map_err(|error| unknown(&error))?;
+        Ok(upstream)
+    }
+
+    async fn prepare(&mut self, database: u8) -> Result<Upstream, Error> {
+        // Another node may have taken over while this one stood still.
+        self.shared.check_own()?;
+        let mut upstream = match self.upstream.take() {
+            Some(upstream) => upstream,
+            None => {
+                let mut link = self.shared.link().await?;
+                let id = link.ask(&[b"CLIENT", b"ID"]).await?;
+                let id = if let Value::Integer(id) = id { id } else { 0 };
+                Upstream { link, id, version: Version::Resp2, database: 0 }
+            }
+        };
+        let mut changes = Pipeline::default();
+        if std::mem::replace(&mut upstream.version, self.version) != self.version {
+            changes.push(&[b"HELLO", if self.version == Version::Resp2 { b"2" } else { b"3" }]);
+        }
+        if std::mem::replace(&mut upstream.database, database) != database {
+            changes.select(database);
+        }
+        upstream.link.run(&changes).await?;
+        Ok(upstream)
+    }
+
+    /// Loads scripts into the cluster too, so that `EVALSHA` finds them after the promotion.
+    async fn keep_scripts(&self, commands: &[Verbatim]) {
+        let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+        for command in commands {
+            let body = match command.words.as_slice() {
+                [name, body, ..] if is(name, "eval") || is(name, "eval_ro") => body.clone(),
+                [name, what, body] if is(name, "script") && is(what, "load") => body.clone(),
+                _ => continue,
+            };
+            let (node, name) = (&self.shared.node, ScriptName::of(&body));
+            if !node.consensus().with_state(|state| state.has_script(name)) {
+                // If this fails, the client hears NOSCRIPT later and sends the text again.
+                let _loaded = node.command(ScriptCommand::Load { body }.into()).await;
+            }
+        }
+    }
+}
+
+fn push(pipeline: &mut Pipeline, command: &Verbatim) {
+    pipeline.push(&command.words.iter().map(|word| &**word).collect::<Vec<_>>());
+}
+
+fn unknown(error: &Error) -> BytesMut {
+    error_reply(&format!("UNKNOWN {error}; the command may have had its effect"))
+}
+
+fn too_large(size: u64, limit: u64) -> BytesMut {
+    error_reply(&format!(
+        "ERR replies of {size} bytes exceed resp.output_max of {limit}; the command was executed"
+    ))
+}
+
+fn error_reply(text: &str) -> BytesMut {
+    let mut reply = BytesMut::new();
+    Encoder::new(&mut reply, Version::Resp2).error(text);
+    reply
+}

@@ -1,0 +1,203 @@
+//! The cluster as a replica of Redis: `PSYNC`, the snapshot, and the stream of commands behind it.
+//!
+//! Owns the replication link, and where it continues after a break. Invariant: the mark has a place only while the cluster has all
+//! that Redis had at that place, but for what it counts as refused.
+
+use std::convert::Infallible;
+use std::io;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
+
+use super::error::Error;
+use super::link::{Link, Pipeline, QUIET_MAX, RETRY, silent};
+use super::shared::{Activity, Shared};
+use super::snapshot::{self, Extent};
+use super::steps::{BYTES_MAX, OPERATIONS_MAX, Steps};
+use crate::command::bridge::StreamPlace;
+use crate::command::{self, Command, Operation};
+use crate::pubsub::{Draft, Kind};
+use crate::resp::{Decoder, Limits};
+
+/// How often Redis hears how far the cluster is. After a snapshot it waits for that.
+const ACKNOWLEDGE: Duration = Duration::from_millis(100);
+/// How long to wait after a snapshot that cannot be read. Each try makes Redis fork.
+const RETRY_SNAPSHOT: Duration = Duration::from_secs(60);
+/// The largest command. Source: Redis 7.2, `client-query-buffer-limit`.
+const COMMAND_MAX: usize = 1024 * 1024 * 1024;
+
+/// Follows Redis. Ends only when the cluster takes no more steps of this node.
+pub(super) async fn follow(shared: &Shared, steps: &Mutex<Steps>) -> Error {
+    loop {
+        let Err(error) = replicate(shared, steps).await;
+        if !matches!(error, Error::Link(_) | Error::Redis { .. } | Error::Snapshot(_)) {
+            return error;
+        }
+        shared.show(&Activity::Disconnected { why: error.to_string() });
+        sleep(if matches!(error, Error::Snapshot(_)) { RETRY_SNAPSHOT } else { RETRY }).await;
+    }
+}
+
+async fn replicate(shared: &Shared, steps: &Mutex<Steps>) -> Result<Infallible, Error> {
+    let mut link = shared.link().await?;
+    link.ask(&[b"REPLCONF", b"capa", b"eof", b"capa", b"psync2"]).await?;
+    // Valkey 9 sends fields that expire only to a replica of its own version. Redis does not know the option.
+    link.send(&Pipeline::of(&[b"REPLCONF", b"version", b"9.0.0"])).await?;
+    link.line().await?;
+    let before = steps.lock().await.mark.place.clone();
+    let (history, next) = match &before {
+        Some(place) => (place.history.as_str(), place.offset.saturating_add(1).to_string()),
+        None => ("?", "-1".to_owned()),
+    };
+    link.send(&Pipeline::of(&[b"PSYNC", history.as_bytes(), next.as_bytes()])).await?;
+    let reply = link.line().await?;
+    let place = match (reply.split(' ').collect::<Vec<_>>().as_slice(), before) {
+        (["+CONTINUE"], Some(place)) => place,
+        (["+CONTINUE", history], Some(place)) => {
+            StreamPlace { history: (*history).to_owned(), ..place }
+        }
+        (["+FULLRESYNC", history, offset], _) => {
+            let offset = offset.parse().map_err(|_| Error::redis(reply.as_bytes()))?;
+            shared.show(&Activity::Loading);
+            start_over(&mut link, steps).await?;
+            StreamPlace { history: (*history).to_owned(), offset, database: 0 }
+        }
+        _ => return Err(Error::redis(reply.as_bytes())),
+    };
+    let mut stream = Stream { shared, steps, place, taken: Taken::default(), is_in_multi: false };
+    stream.commit().await?;
+    shared.show(&Activity::Following);
+    stream.run(link).await
+}
+
+/// Replaces all keys by those of the snapshot that comes.
+async fn start_over(link: &mut Link, steps: &Mutex<Steps>) -> Result<(), Error> {
+    let line = link.line().await?;
+    let extent = Extent::parse(&line).ok_or_else(|| Error::redis(line.as_bytes()))?;
+    let flush = Command::parse(&["FLUSHALL".into()]).expect("FLUSHALL needs no argument");
+    {
+        let mut steps = steps.lock().await;
+        (steps.mark.place, steps.mark.refused) = (None, 0);
+        steps.commit(vec![Operation::new(0, flush)]).await?;
+    }
+    snapshot::load(link, extent, steps).await
+}
+
+/// What has come since the last step.
+#[derive(Default)]
+struct Taken {
+    operations: Vec<Operation>,
+    /// Sharded messages. All others come by `messages.rs`.
+    messages: Vec<Draft>,
+    refusals: Vec<String>,
+    bytes: usize,
+}
+
+/// The stream of commands.
+struct Stream<'a> {
+    shared: &'a Shared,
+    steps: &'a Mutex<Steps>,
+    /// Behind what is taken.
+    place: StreamPlace,
+    taken: Taken,
+    is_in_multi: bool,
+}
+
+impl Stream<'_> {
+    async fn run(mut self, mut link: Link) -> Result<Infallible, Error> {
+        let (bulk_max, arguments_max, request_max) = (COMMAND_MAX, COMMAND_MAX, COMMAND_MAX);
+        let mut decoder =
+            Decoder::new(Limits { bulk_max, arguments_max, request_max, ..Limits::default() });
+        decoder.set_authenticated(true);
+        let mut ticks = interval(ACKNOWLEDGE);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let (mut length, mut heard) = (0_usize, Instant::now());
+        loop {
+            let before = link.buffer.len();
+            let words = decoder.decode(&mut link.buffer).map_err(io::Error::other)?;
+            length = length.saturating_add(before.saturating_sub(link.buffer.len()));
+            if let Some(words) = words {
+                self.take(&words, std::mem::take(&mut length)).await?;
+                continue;
+            }
+            if self.taken.bytes > 0 && !self.is_in_multi {
+                self.commit().await?;
+            }
+            link.buffer.reserve(BYTES_MAX / 4);
+            tokio::select! {
+                filled = link.fill() => {
+                    filled?;
+                    heard = Instant::now();
+                }
+                _ = ticks.tick() => {
+                    if heard.elapsed() > QUIET_MAX {
+                        return Err(silent(QUIET_MAX));
+                    }
+                    let done = self.place.offset.saturating_sub(self.taken.bytes as u64).to_string();
+                    link.send(&Pipeline::of(&[b"REPLCONF", b"ACK", done.as_bytes()])).await?;
+                }
+            }
+        }
+    }
+
+    /// Takes a command that has `length` bytes in the stream. A transaction is cut only if it is too large for one step.
+    async fn take(&mut self, words: &[Bytes], length: usize) -> Result<(), Error> {
+        let is_full =
+            self.taken.operations.len() >= OPERATIONS_MAX || self.taken.bytes > BYTES_MAX / 4;
+        if (is_full && !self.is_in_multi) || self.taken.bytes.saturating_add(length) > BYTES_MAX {
+            self.commit().await?;
+        }
+        self.taken.bytes = self.taken.bytes.saturating_add(length);
+        self.place.offset = self.place.offset.saturating_add(length as u64);
+        let Some((name, arguments)) = words.split_first() else { return Ok(()) };
+        match (name.to_ascii_lowercase().as_slice(), arguments) {
+            (b"ping" | b"replconf" | b"publish" | b"script", _) => {}
+            (b"multi", _) => self.is_in_multi = true,
+            (b"exec", _) => self.is_in_multi = false,
+            (b"select", [number]) => {
+                // The cluster refuses each command in a database that it lacks.
+                self.place.database = String::from_utf8_lossy(number).parse().unwrap_or(u8::MAX);
+            }
+            (b"spublish", [channel, payload]) => {
+                let (channel, payload) = (channel.clone(), payload.clone());
+                self.taken.messages.push(Draft { kind: Kind::Sharded, channel, payload });
+            }
+            (b"eval" | b"evalsha", _) => {
+                self.taken.refusals.push("a whole script; set lua-replicate-commands".to_owned());
+            }
+            _ => match parse(words) {
+                Ok(command) => {
+                    self.taken.operations.push(Operation::new(self.place.database, command))
+                }
+                Err(error) => self.taken.refusals.push(format!("{}: {error}", name.escape_ascii())),
+            },
+        }
+        Ok(())
+    }
+
+    async fn commit(&mut self) -> Result<(), Error> {
+        let Taken { operations, messages, refusals, .. } = std::mem::take(&mut self.taken);
+        let mut steps = self.steps.lock().await;
+        refusals.iter().for_each(|why| steps.refuse(why));
+        steps.mark.place = Some(self.place.clone());
+        steps.commit(operations).await?;
+        let published = self.shared.node.pubsub().publish_all(&messages, false);
+        for error in published.into_iter().filter_map(Result::err) {
+            tracing::warn!(%error, "bridge: a message of Redis was not published");
+        }
+        Ok(())
+    }
+}
+
+/// Makes a command of Redis' stream. Redis sends a rough trim as an exact one but keeps its `LIMIT`, which no client may do.
+fn parse(words: &[Bytes]) -> Result<Command, command::Error> {
+    Command::parse(words).or_else(|error| {
+        let is = |word: &Bytes, name: &str| word.eq_ignore_ascii_case(name.as_bytes());
+        let trims = words.first().is_some_and(|name| is(name, "xadd") || is(name, "xtrim"));
+        let limit = words.iter().enumerate().skip(2).find(|(_, word)| trims && is(word, "limit"));
+        let (before, rest) = words.split_at(limit.ok_or(error)?.0);
+        Command::parse(&[before, rest.get(2..).unwrap_or_default()].concat())
+    })
+}

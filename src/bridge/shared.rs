@@ -1,0 +1,90 @@
+//! What all parts of a bridge share, and what it tells the operator.
+//!
+//! Owns the words of its status. Decides nothing. Invariant: the first word of a status names the stage.
+
+use std::fmt;
+
+use parking_lot::Mutex;
+
+use super::address::Address;
+use super::error::Error;
+use super::link::Link;
+use super::switch::Switch;
+use crate::command::bridge::BridgeMark;
+use crate::node::Node;
+
+/// What a bridge is doing.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Activity {
+    Starting,
+    Loading,
+    Following,
+    Copying,
+    WritingBack,
+    Disconnected { why: String },
+    Promoted,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) node: Node,
+    pub(super) address: Address,
+    pub(super) switch: Switch,
+    pub(super) activity: Mutex<Activity>,
+}
+
+impl Shared {
+    pub(super) async fn link(&self) -> Result<Link, Error> {
+        Link::open(&self.address).await
+    }
+
+    /// What the last step has left, as far as this node has applied the log.
+    pub(super) fn mark(&self) -> Option<BridgeMark> {
+        self.node.consensus().with_state(|state| state.bridge().cloned())
+    }
+
+    /// Fails if another node has become the bridge.
+    pub(super) fn check_own(&self) -> Result<(), Error> {
+        let other = self.mark().map(|mark| mark.node).filter(|node| *node != self.node.id());
+        other.map_or(Ok(()), |node| Err(Error::OtherBridge { node }))
+    }
+
+    /// How many keys the cluster has.
+    pub(super) fn keys(&self) -> usize {
+        self.node.sizes().iter().map(|size| size.keys).sum()
+    }
+
+    /// Notes what the bridge is doing, and logs a change.
+    pub(super) fn show(&self, activity: &Activity) {
+        let before = std::mem::replace(&mut *self.activity.lock(), activity.clone());
+        if before == *activity {
+            return;
+        }
+        if matches!(activity, Activity::Disconnected { .. }) {
+            tracing::warn!("bridge: {self}");
+        } else {
+            tracing::info!("bridge: {self}");
+        }
+    }
+}
+
+impl fmt::Display for Shared {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (redis, keys, activity) = (&self.address, self.keys(), self.activity.lock().clone());
+        let mark = self.mark();
+        let offset = mark.as_ref().and_then(|mark| mark.place.as_ref()).map_or(0, |it| it.offset);
+        match activity {
+            Activity::Starting => write!(f, "starting"),
+            Activity::Loading => write!(f, "loading the snapshot of {redis}: {keys} keys"),
+            Activity::Following => write!(f, "following {redis}: {keys} keys, offset {offset}"),
+            Activity::Copying => write!(f, "copying {keys} keys to {redis}"),
+            Activity::WritingBack => write!(f, "writing back to {redis}: {keys} keys"),
+            Activity::Disconnected { why } => write!(f, "disconnected from {redis}: {why}"),
+            Activity::Promoted => write!(f, "promoted: {keys} keys; {redis} is not used"),
+        }?;
+        match mark.map_or(0, |mark| mark.refused) {
+            0 => Ok(()),
+            count => write!(f, "; {count} keys or commands were refused, see the log"),
+        }
+    }
+}

@@ -1,0 +1,146 @@
+//! The snapshot with which Redis begins: an RDB file that arrives on a connection.
+//!
+//! Owns the way from its bytes to steps. A thread of its own decodes it. Invariant: no more of it is in memory than a few pieces
+//! and one value.
+
+use std::io::{self, Read};
+
+use bytes::{Buf, Bytes};
+use tokio::sync::{Mutex, mpsc};
+
+use super::error::Error;
+use super::link::{Link, QUIET_MAX, within};
+use super::parts;
+use super::steps::{BYTES_MAX, OPERATIONS_MAX, Steps};
+use crate::codec;
+use crate::command::Operation;
+use crate::rdb::FileReader;
+
+/// The operations of one step, or the reason why something is left out.
+type Portion = Result<Vec<Operation>, String>;
+
+/// How a snapshot ends.
+#[derive(Debug)]
+pub(super) enum Extent {
+    /// After so many bytes.
+    Length(usize),
+    /// Before these bytes. Nothing follows them until the replica has answered.
+    Delimiter(String),
+}
+
+impl Extent {
+    /// Reads the line before the snapshot.
+    pub(super) fn parse(line: &str) -> Option<Self> {
+        match line.strip_prefix("$EOF:") {
+            Some(delimiter) => Some(Self::Delimiter(delimiter.to_owned())),
+            None => line.strip_prefix('$')?.parse().ok().map(Self::Length),
+        }
+    }
+}
+
+/// Writes the keys of the snapshot into the cluster.
+pub(super) async fn load(
+    link: &mut Link,
+    extent: Extent,
+    steps: &Mutex<Steps>,
+) -> Result<(), Error> {
+    let (pieces, incoming) = mpsc::channel(4);
+    let (outbox, mut portions) = mpsc::channel(2);
+    let incoming = Incoming { pieces: incoming, piece: Bytes::new() };
+    let decoded = tokio::task::spawn_blocking(move || decode(incoming, &outbox));
+    let write = async move {
+        while let Some(portion) = portions.recv().await {
+            match portion {
+                Ok(operations) => steps.lock().await.commit(operations).await?,
+                Err(why) => steps.lock().await.refuse(&why),
+            }
+        }
+        Ok(())
+    };
+    // Neither is cancelled: each ends soon after the other has failed.
+    let (written, received): (Result<(), Error>, _) =
+        tokio::join!(write, receive(link, extent, pieces));
+    written.and(received)?;
+    decoded.await.map_err(io::Error::from)?
+}
+
+async fn receive(
+    link: &mut Link,
+    mut extent: Extent,
+    to: mpsc::Sender<Bytes>,
+) -> Result<(), Error> {
+    loop {
+        let buffer = &mut link.buffer;
+        let (count, is_last) = match &mut extent {
+            Extent::Length(left) => {
+                let count = buffer.len().min(*left);
+                *left = left.saturating_sub(count);
+                (count, *left == 0)
+            }
+            Extent::Delimiter(end) => {
+                let count = buffer.len().saturating_sub(end.len());
+                let is_last = buffer.ends_with(end.as_bytes());
+                if is_last {
+                    buffer.truncate(count);
+                }
+                (count, is_last)
+            }
+        };
+        if to.send(buffer.split_to(count).freeze()).await.is_err() || is_last {
+            return Ok(());
+        }
+        buffer.reserve(256 * 1024);
+        within(QUIET_MAX, link.fill()).await?;
+    }
+}
+
+/// Ends early when nobody takes the portions. Blocks.
+fn decode(mut incoming: Incoming, to: &mpsc::Sender<Portion>) -> Result<(), Error> {
+    let send = |portion| to.blocking_send(portion).map_err(|_| io::Error::other("given up"));
+    let mut reader = FileReader::new(&mut incoming)?;
+    let (mut held, mut bytes) = (Vec::new(), 0_usize);
+    while let Some(entry) = reader.next_key()? {
+        for operation in parts::operations(entry) {
+            let operation = match operation {
+                Ok(operation) => operation,
+                Err(error) => {
+                    send(Err(error.to_string()))?;
+                    continue;
+                }
+            };
+            let size = codec::size_of(&operation);
+            bytes = bytes.saturating_add(size);
+            if held.len() >= OPERATIONS_MAX || bytes > BYTES_MAX {
+                send(Ok(std::mem::take(&mut held)))?;
+                bytes = size;
+            }
+            held.push(operation);
+        }
+    }
+    for left_out in reader.left_out() {
+        send(Err(format!("not supported: {left_out:?}")))?;
+    }
+    send(Ok(held))?;
+    // Up to the end of the delimiter.
+    io::copy(&mut incoming, &mut io::sink())?;
+    Ok(())
+}
+
+/// Bytes that a task sends.
+struct Incoming {
+    pieces: mpsc::Receiver<Bytes>,
+    piece: Bytes,
+}
+
+impl Read for Incoming {
+    fn read(&mut self, to: &mut [u8]) -> io::Result<usize> {
+        while self.piece.is_empty() {
+            let Some(piece) = self.pieces.blocking_recv() else { return Ok(0) };
+            self.piece = piece;
+        }
+        let count = to.len().min(self.piece.len());
+        let (taken, _) = to.split_at_mut(count);
+        self.piece.copy_to_slice(taken);
+        Ok(count)
+    }
+}

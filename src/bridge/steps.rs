@@ -1,0 +1,105 @@
+//! The steps of a bridge on their way into the log.
+//!
+//! Owns the mark, and the retries. Invariant: commands of Redis and the place behind them are one log entry, which takes effect once,
+//! whatever happens to the leader or to this node.
+
+use std::fmt;
+
+use tokio::time::sleep;
+
+use super::error::Error;
+use super::link::RETRY;
+use crate::command::bridge::{BridgeMark, Primary};
+use crate::command::{Command, Operation, Reply, Request};
+use crate::node::{self, Node};
+
+/// A step has at most so many operations, and so many bytes unless one operation has more.
+pub(super) const OPERATIONS_MAX: usize = 1024;
+pub(super) const BYTES_MAX: usize = 512 * 1024;
+/// How many refusals are logged for each snapshot and the stream behind it.
+const LOGGED_MAX: u64 = 100;
+
+/// Writes the steps of this node.
+#[derive(Debug)]
+pub(super) struct Steps {
+    node: Node,
+    /// What the next step writes.
+    pub(super) mark: BridgeMark,
+}
+
+impl Steps {
+    /// Continues behind the `last` step of any node.
+    pub(super) fn new(node: Node, last: Option<BridgeMark>) -> Self {
+        let id = node.id();
+        let first =
+            BridgeMark { node: id, step: 0, primary: Primary::Cluster, place: None, refused: 0 };
+        let next =
+            |last: BridgeMark| BridgeMark { node: id, step: last.step.saturating_add(1), ..last };
+        Self { node, mark: last.map_or(first, next) }
+    }
+
+    /// Makes `primary` the side that takes writes.
+    pub(super) async fn appoint(&mut self, primary: Primary) -> Result<(), Error> {
+        if self.mark.primary != primary {
+            (self.mark.primary, self.mark.place, self.mark.refused) = (primary, None, 0);
+        }
+        self.commit(Vec::new()).await
+    }
+
+    /// Counts something of Redis that the cluster lacks.
+    pub(super) fn refuse(&mut self, why: &dyn fmt::Display) {
+        self.mark.refused = self.mark.refused.saturating_add(1);
+        if self.mark.refused <= LOGGED_MAX {
+            tracing::warn!(%why, "bridge: the cluster has refused a key or a command of Redis");
+        }
+    }
+
+    /// Applies operations together with the mark. Tries until the cluster has answered.
+    ///
+    /// Cancel safety: not safe.
+    pub(super) async fn commit(&mut self, mut operations: Vec<Operation>) -> Result<(), Error> {
+        loop {
+            match self.submit(&operations).await {
+                Ok(Reply::Array(replies)) => {
+                    for reply in replies {
+                        if let Reply::Error(error) = reply {
+                            self.refuse(&error);
+                        }
+                    }
+                    return self.advance();
+                }
+                // An earlier try was applied, or another node has taken over.
+                Ok(_) => return self.advance(),
+                Err(error @ node::Error::TooLarge { .. }) => {
+                    self.refuse(&error);
+                    operations.clear();
+                }
+                Err(error @ node::Error::Stopped) => return Err(error.into()),
+                Err(_) => sleep(RETRY).await,
+            }
+        }
+    }
+
+    async fn submit(&self, operations: &[Operation]) -> Result<Reply, node::Error> {
+        let step = Operation::new(0, Command::Bridge(Box::new(self.mark.clone())));
+        let operations = [&[step], operations].concat();
+        let request = Request::Transaction { watched: Vec::new(), operations };
+        self.node.execute_as_bound(vec![request]).await.pop().unwrap_or(Err(node::Error::Stopped))
+    }
+
+    /// Goes on to the next step. Fails unless the state has this one.
+    fn advance(&mut self) -> Result<(), Error> {
+        match self.node.consensus().with_state(|state| state.bridge().cloned()) {
+            Some(last) if last.node != self.mark.node => {
+                Err(Error::OtherBridge { node: last.node })
+            }
+            Some(last) if last.step == self.mark.step => {
+                self.mark = BridgeMark { step: last.step.saturating_add(1), ..last };
+                Ok(())
+            }
+            _ => Err(Error::Unfit(
+                "the cluster was recovered without the last steps of the bridge; start it again",
+            )),
+        }
+    }
+}

@@ -1,0 +1,38 @@
+//! `quorate follow`: runs a node with a bridge to a Redis, or steers the bridge of a running one.
+//!
+//! Owns the way from flags to an order. Asks the HTTP door. Invariant: an order that was not carried out ends with a failure.
+
+use std::net::Ipv4Addr;
+
+use super::arguments::Follow;
+use super::operator::{self, plain};
+use super::{Failure, serve, settings};
+
+/// Runs a node with a bridge until a signal asks it to leave.
+pub(crate) fn run(flags: &Follow) -> Result<(), Failure> {
+    let mut settings = settings::settings(&flags.serve)?;
+    settings.bridge.url.clone_from(&flags.url);
+    settings.bridge.write_back |= flags.write_back;
+    serve::run(settings, &flags.serve)
+}
+
+/// Gives a bridge the order that the flags name, if any. Gives its status.
+pub(crate) fn steer(flags: &Follow) -> Result<String, Failure> {
+    let mut address = match flags.serve.http {
+        Some(address) => address,
+        None => settings::settings(&flags.serve)?.http.listen,
+    };
+    if address.ip().is_unspecified() {
+        address.set_ip(Ipv4Addr::LOCALHOST.into());
+    }
+    let words = [
+        flags.promote.then_some("promote"),
+        flags.demote.then_some("demote"),
+        flags.write_back.then_some("write-back"),
+        flags.force.then_some("force"),
+    ];
+    let order = words.into_iter().flatten().collect::<Vec<_>>().join(" ");
+    let header = (!order.is_empty()).then_some(("quorate-follow", order.as_str()));
+    let text = operator::ask(&format!("http://{address}/follow"), header)?;
+    Ok(text.lines().map(|line| plain(line) + "\n").collect())
+}

@@ -1,0 +1,32 @@
+//! The table `[bridge]`: the Redis from which a deployment moves, or to which it goes back.
+//!
+//! Owns the keys. The room `bridge` acts on them. Invariant: the URL, which may hold a password, is shown in no log.
+
+use std::fmt;
+use std::path::PathBuf;
+
+use serde::{Deserialize, Serialize};
+
+/// The settings of a bridge to a Redis. `config/node.toml` explains them.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+pub struct BridgeConfig {
+    /// `redis://[[user][:password]@]host[:port]`, or `rediss://` for TLS. Default none: there is no bridge.
+    pub url: Option<String>,
+    /// Whether the cluster is copied to the Redis, and not the reverse. Default false.
+    pub write_back: bool,
+    /// A file with the password, in place of the one in the URL.
+    pub password_file: Option<PathBuf>,
+    /// A PEM file with the authorities that are trusted. Default: those of the system.
+    pub authorities_file: Option<PathBuf>,
+    /// A PEM file with the certificate, for a Redis that asks its clients for one.
+    pub certificate_file: Option<PathBuf>,
+    /// A PEM file with the key of that certificate.
+    pub key_file: Option<PathBuf>,
+}
+
+impl fmt::Debug for BridgeConfig {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("BridgeConfig").field("write_back", &self.write_back).finish_non_exhaustive()
+    }
+}
