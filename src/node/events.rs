@@ -7,13 +7,13 @@ use std::time::Duration;
 
 use tokio::sync::broadcast::error::RecvError;
 use tokio::sync::{broadcast, mpsc, watch};
-use tokio::time::MissedTickBehavior;
 
 use super::Node;
 use super::lifecycle::Phase;
 use crate::consensus::Notice;
 use crate::ids::{NodeId, SessionId};
 use crate::keyspace::Taken;
+use crate::time::beat;
 
 /// How many events wait for a listener; the oldest give way.
 const WAITING_MAX: usize = 1024;
@@ -120,8 +120,7 @@ pub(super) fn channel() -> broadcast::Sender<Event> {
 
 /// Tells what consensus tells, and who leads. Runs until the node leaves.
 pub(super) async fn run(node: Node, mut notices: mpsc::Receiver<Notice>) {
-    let mut ticks = tokio::time::interval(TICK);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = beat::every(TICK);
     let (mut leader, mut is_halted) = (None, false);
     while node.phase() < Phase::Leaving {
         tokio::select! {

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use tokio::task::JoinHandle;
-use tokio::time::MissedTickBehavior;
 
 use super::{Config, Node};
 use crate::consensus::{Backup, Candidate, Expect, Recovered, Refusal, SessionPeer, SessionPeers};
 use crate::ids::{Placement, SessionId};
 use crate::membership::{Member, State};
+use crate::time::beat;
 
 /// How often a node that is in no cluster looks for one.
 const STEP: Duration = Duration::from_millis(100);
@@ -190,8 +190,7 @@ async fn tell_addresses(node: &Node) {
 
 /// Joins or forms a cluster, and again should the cluster have dropped this node.
 async fn seek_cluster(node: &Node, expect: Option<Expect>) {
-    let mut steps = tokio::time::interval(STEP);
-    steps.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut steps = beat::every(STEP);
     let mut announced = None;
     while node.phase() < Phase::Leaving {
         steps.tick().await;

@@ -3,6 +3,7 @@
 //! Owns what a moment is, and how Unix time and a steady clock are told apart; the clocks themselves stand in `clock.rs`.
 //! Invariant: no decision of the replicated state asks a clock; it is told a [`Timestamp`].
 
+pub(crate) mod beat;
 mod clock;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

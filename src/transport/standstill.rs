@@ -8,17 +8,17 @@
 use std::sync::Weak;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior};
+use tokio::time::Instant;
 
 use super::Shared;
+use crate::time::beat;
 
 /// How many times it looks within the idle timeout.
 const LOOKS: u32 = 6;
 
 /// Runs until the transport is dropped.
 pub(super) async fn watch(shared: Weak<Shared>, idle_timeout: Duration) {
-    let mut ticks = tokio::time::interval(idle_timeout / LOOKS);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = beat::every(idle_timeout / LOOKS);
     let mut looked = Instant::now();
     loop {
         ticks.tick().await;

@@ -13,7 +13,7 @@ use futures_util::future::BoxFuture;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::oneshot;
 use tokio::task::{JoinHandle, JoinSet};
-use tokio::time::{Instant, MissedTickBehavior, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 use super::backend::Backend;
 use super::commands::Moot;
@@ -34,6 +34,7 @@ use crate::node::Node;
 use crate::node::bind::Patterns;
 use crate::resp::Limits;
 use crate::time::Clock;
+use crate::time::beat;
 
 /// The version that is claimed: what clients may rely on is that of Redis 7.2.
 pub(super) const REDIS_VERSION: &str = "7.2.5";
@@ -230,8 +231,7 @@ fn password(config: &Config) -> Result<Option<Password>, Error> {
 async fn serve(listener: TcpListener, shared: Arc<Shared>, mut stopped: oneshot::Receiver<()>) {
     let mut connections = JoinSet::new();
     let mut reserve = Reserve::new();
-    let mut seconds = tokio::time::interval(Duration::from_secs(1));
-    seconds.set_missed_tick_behavior(MissedTickBehavior::Skip);
+    let mut seconds = beat::every(Duration::from_secs(1));
     // It ends when this is dropped.
     let mut discovery = JoinSet::new();
     discovery.spawn(discovery::run(Arc::clone(&shared)));

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, timeout};
 
 use super::intake::{Begin, Intake};
 use super::shared::Observers;
@@ -23,6 +23,7 @@ use crate::consensus::replica::raft::Vote;
 use crate::consensus::replica::wire::{Alive, Answer, Call, Supply, Wish};
 use crate::host::Evidence;
 use crate::ids::NodeId;
+use crate::time::beat;
 use crate::transport::{Class, FrameReceiver, Peer};
 
 /// How long it may take to open a stream to a source.
@@ -102,8 +103,7 @@ enum End {
 
 /// Follows whenever this node has to. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
-    let mut ticks = tokio::time::interval(shared.timing.heartbeat);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = beat::every(shared.timing.heartbeat);
     let mut begun = None;
     let mut lost = None;
     loop {
@@ -213,8 +213,7 @@ struct Stream<'a> {
 
 impl Stream<'_> {
     async fn run(&mut self) -> End {
-        let mut ticks = tokio::time::interval(self.shared.timing.heartbeat);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut ticks = beat::every(self.shared.timing.heartbeat);
         let silence_max = self.shared.timing.heartbeat.saturating_mul(SILENT_HEARTBEATS);
         let stale_after = sources::stale_after(self.shared.timing.election_max);
         let mut applied = self.shared.state.applied();

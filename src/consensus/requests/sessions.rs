@@ -6,13 +6,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::{Instant, MissedTickBehavior, sleep};
+use tokio::time::{Instant, sleep};
 
 use super::shared::Requests;
 use crate::command::Action;
 use crate::consensus::observers::compaction::trim_log;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{NodeId, Placement, SessionId};
+use crate::time::beat;
 
 /// How often a leader looks at least whether something is due.
 const LOOK: Duration = Duration::from_millis(100);
@@ -62,7 +63,8 @@ impl Requests {
 pub(crate) async fn run(shared: Arc<Requests>) {
     let mut pause = TOGETHER;
     loop {
-        sleep(std::mem::replace(&mut pause, LOOK)).await;
+        if pause < LOOK { sleep(pause) } else { beat::next(LOOK) }.await;
+        pause = LOOK;
         trim_log(&shared).await;
         shared.rest();
         if !shared.is_leader() {
@@ -102,8 +104,7 @@ async fn end_session(shared: &Requests, session: SessionId) {
 /// The task that keeps this node's session alive at the leader. Runs until the node is dropped.
 pub(crate) async fn keep_session(shared: Arc<Requests>) {
     let every = shared.timing.session_timeout / 4;
-    let mut ticks = tokio::time::interval(every);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = beat::every(every);
     loop {
         ticks.tick().await;
         let (Some(session), Some((leader, placement))) =

@@ -8,14 +8,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::time::{MissedTickBehavior, timeout};
+use tokio::time::timeout;
 
 use super::shared::Requests;
 use crate::command::Action;
 use crate::consensus::replica::cluster_time::{AGREED, News};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::NodeId;
-use crate::time::{UNNOTICED, UnixOffset};
+use crate::time::{UNNOTICED, UnixOffset, beat};
 
 /// How often a leader looks at its wall clock when nothing is asked of it.
 const LOOK: Duration = Duration::from_millis(100);
@@ -28,8 +28,7 @@ const ENTRY_MAX: Duration = Duration::from_millis(500);
 
 /// The task that looks at the clock while this node leads. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
-    let mut looks = tokio::time::interval(LOOK);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut looks = beat::every(LOOK);
     let mut count = 0u32;
     loop {
         looks.tick().await;

@@ -23,6 +23,7 @@ use crate::consensus::replica::raft::ServerMetrics;
 use crate::consensus::replica::wire::{Answer, Call, Forwarded, Rejected};
 use crate::consensus::session::batch::{Outgoing, Submission};
 use crate::ids::{NodeId, Placement};
+use crate::time::beat;
 use crate::transport::{Class, Peer};
 
 /// How often deadlines are looked at and a missing session or way is sought.
@@ -70,8 +71,7 @@ impl Writer {
         self.shared.state.pending.begin_session(self.shared.draw());
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut calm = tokio::time::interval(CALM);
-        calm.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut calm = beat::every(CALM);
         let shared = Arc::clone(&self.shared);
         let mut incoming = Vec::new();
         let mut leaders = Some(shared.raft().server_metrics());

@@ -22,6 +22,7 @@ use crate::consensus::replica::state::SessionPeers;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::{self, Evidence};
 use crate::ids::{NodeId, SessionId};
+use crate::time::beat;
 
 /// After how long a death is told again to the same leader.
 const AGAIN: Duration = Duration::from_millis(500);
@@ -80,7 +81,7 @@ impl Pace {
             }
             // Somebody may have died before his session was open.
             _ = self.sessions.changed() => {}
-            () = sleep(CALM) => {}
+            () = beat::next(CALM) => {}
         }
     }
 }

@@ -17,6 +17,7 @@ use super::takeover;
 use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::wire::Call;
 use crate::ids::{FormationId, NodeId};
+use crate::time::beat;
 
 /// How often a cluster is looked at that has a leader with a quorum, unless somebody dies.
 const CALM: Duration = Duration::from_millis(100);
@@ -25,10 +26,10 @@ const CALM: Duration = Duration::from_millis(100);
 pub(crate) async fn run(shared: Arc<Survival>) {
     let mut dead = shared.dead.subscribe();
     loop {
-        let pause = if shared.is_led() { CALM } else { LOOK };
+        let pause = if shared.is_led() { beat::next(CALM) } else { sleep(LOOK) };
         tokio::select! {
             _ = dead.changed() => {}
-            () = sleep(pause) => {}
+            () = pause => {}
         }
         let is_running = matches!(*shared.engines.phase.borrow(), Phase::Running(_));
         if is_running && shared.is_formed() {

@@ -136,8 +136,10 @@ async fn a_majority_of_the_others_is_enough_and_less_is_not() {
     let applied = shared(leader).state.applied_index();
     for (cut_off, other) in others.iter().enumerate() {
         let index = shared(leader).index_of_majority().await;
-        let expected = (cut_off <= 2).then_some(applied);
-        assert_eq!(index.filter(|index| *index <= applied), expected, "{cut_off} cut off");
+        // The leader may have added an entry of its own.
+        let is_right =
+            index.map(|index| (applied..=shared(leader).state.applied_index()).contains(&index));
+        assert_eq!(is_right, (cut_off <= 2).then_some(true), "{cut_off} cut off");
         network.isolate(other.candidate.placement.address);
     }
 }

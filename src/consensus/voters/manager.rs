@@ -16,6 +16,7 @@ use super::shared::Voters;
 use super::sight::Sight;
 use crate::consensus::replica::raft::Types;
 use crate::ids::NodeId;
+use crate::time::beat;
 
 /// How often the leader looks whether something is to be done.
 const LOOK: Duration = Duration::from_millis(100);
@@ -55,8 +56,9 @@ fn note(shared: &Voters, decision: &Decision) {
 pub(crate) async fn run(shared: Arc<Voters>) {
     loop {
         let pause = look(&shared).await;
+        let pause = if pause < LOOK { tokio::time::sleep(pause) } else { beat::next(LOOK) };
         tokio::select! {
-            () = tokio::time::sleep(pause) => {}
+            () = pause => {}
             () = shared.memory.wake.notified() => {}
         }
     }
