@@ -2,10 +2,20 @@
 // Owns the words. Pure: it looks at data alone. Invariant: each piece of advice names the processes that it is about.
 
 const count = (number, one, many = `${one}s`) => `${number.toLocaleString("en")} ${number === 1 ? one : many}`;
-const list = (names) => (names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`);
 const time = (ms) => (ms >= 1000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.max(1, Math.round(ms))} ms`);
 
-const byName = (a, b) => a.name.localeCompare(b.name, "en", { numeric: true });
+/** Orders texts so that game-2 comes before game-10. */
+export const inOrder = new Intl.Collator("en", { numeric: true }).compare;
+export const byName = (a, b) => inOrder(a.name, b.name);
+
+/** Names in a sentence. Of many, only the first are named. */
+function list(all) {
+  const names = all.length > 6 ? [...all.slice(0, 5), `${all.length - 5} others`] : all;
+  return names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
+}
+
+/** Puts the names of processes in place of their ids. */
+export const named = (text, members) => text.replace(/\b[0-9a-f]{13,}\b/g, (id) => members.find((member) => member.id === id)?.name ?? id);
 
 /** How a process is called where it stands beside others. */
 const called = (member) => (member.zone ? `${member.name} (${member.zone})` : member.name);
@@ -51,12 +61,14 @@ function aboutDeaths({ status }, figures, isRefusing) {
   const isNews = ({ id, session }) => (status.voters.includes(id) ? !isRefusing : session);
   const gone = status.members.filter((member) => (!member.alive || figures.isSilent(member.id)) && isNews(member)).toSorted(byName);
   const zones = [...new Set(status.members.map((member) => member.zone).filter(Boolean))];
-  const lost = zones.filter((zone) => status.members.filter((member) => member.zone === zone).every((member) => !member.alive));
+  const inZone = (zone) => status.members.filter((member) => member.zone === zone);
+  // One death says nothing about a zone.
+  const lost = zones.filter((zone) => inZone(zone).length > 1 && inZone(zone).every((member) => !member.alive));
   const advice = lost.map((zone) => ({
     level: "warn",
     title: `Zone ${zone} is gone`,
-    cause: `None of its processes answers: ${list(status.members.filter((member) => member.zone === zone).map((member) => member.name))}.`,
-    remedy: "The votes move to the other zones by themselves. Check the network and the machines of the zone.",
+    cause: `None of its processes answers: ${list(inZone(zone).map((member) => member.name).toSorted(inOrder))}.`,
+    remedy: `Check its network and its machines.${isRefusing ? "" : " Its votes move to the other zones by themselves."}`,
   }));
   const others = gone.filter((member) => !lost.includes(member.zone));
   if (others.length > 0) {
@@ -88,7 +100,7 @@ function aboutSpeed({ status }, figures) {
 function aboutNewLosses({ status }, figures) {
   const losing = [...figures.processes].filter(([, known]) => known.rates?.lost > 0).map(([id]) => status.members.find((member) => member.id === id)?.name ?? id);
   if (losing.length === 0) return [];
-  return [{ level: "warn", title: `Subscribers on ${list(losing)} lose messages`, cause: "See “Messages that did not arrive” below.", remedy: "" }];
+  return [{ level: "warn", title: `Subscribers on ${list(losing.toSorted(inOrder))} lose messages`, cause: "See “Messages that did not arrive” below.", remedy: "" }];
 }
 
 /** Everything that an operator should know now, the worst first; one calm sentence if there is nothing. */
@@ -107,8 +119,8 @@ export function aboutVotes({ status, voters_target: target, nodes }) {
   const decision = nodes.map((node) => node.report?.manager).filter(Boolean).toSorted((a, b) => b.at_ms - a.at_ms)[0];
   const wanted = `${status.voters.length} of ${target} wanted votes are given. They are spread over zones first, then over hosts.`;
   if (!decision) return wanted;
-  const [step, ...reason] = decision.decision.split(": ");
-  return `${wanted} What the leader does about them now: ${step}, because ${reason.join(": ")}.`;
+  const [step, ...reason] = named(decision.decision, status.members).split(": ");
+  return `${wanted} ${step === "nothing" ? "No vote moves now" : `The leader's step is “${step}”`}: ${reason.join(": ")}.`;
 }
 
 /** What was lost since the processes began, each cause in its own words. */
@@ -133,7 +145,7 @@ export function losses({ status }, figures) {
     if (subscribers.lost_link > 0) {
       const from = links.filter(({ missed }) => missed > 0).map(({ peer, missed }) => `${name(peer)} (${missed.toLocaleString("en")})`);
       all.push({
-        title: `${report.name}: ${count(subscribers.lost_link, "message")} were lost on the way`,
+        title: `${report.name}: ${count(subscribers.lost_link, "message was", "messages were")} lost on the way`,
         cause: `A link broke or was too slow${from.length > 0 ? `. Missing from ${list(from)}` : ""}.`,
         remedy: "Look at the network between these processes. Subscribers were told how many they missed.",
       });

@@ -1,7 +1,7 @@
 // Draws a line chart of the last minutes.
 // Owns its shape. Knows no requests or messages. Invariant: what the lines show stands in words beside them.
 
-import { h, s } from "./dom.js";
+import { h, s, update } from "./dom.js";
 
 const WIDTH = 300;
 const HEIGHT = 88;
@@ -43,7 +43,7 @@ export function chart(figure, { title, lines, pause, format }) {
   const isWhole = first.values.length > 1 && !first.values.includes(null);
   const label = `${title}: ${lines.map(({ name, text }) => `${name} ${text}`).join(", ")}; at most ${format(most)} within ${minutes} min`;
   const legend = lines.map(({ name, text }, place) => h("span", {}, h("i", { class: place === 0 ? "key-line" : "key-line second" }), place === 0 ? name : `${name} ${text}`));
-  figure.replaceChildren(
+  update(figure,
     h("figcaption", {}, h("span", { class: "quiet" }, title), h("b", {}, first.text)),
     h("div", { class: "axis", "aria-hidden": "true" }, h("span", {}, most > 0 ? format(top) : "")),
     s("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": label },

@@ -29,6 +29,23 @@ export function show(element, key, children) {
   element.replaceChildren(...children().flat());
 }
 
+/** Makes the children of an element equal to these, and changes only what differs: the browser then lays out and paints only that. */
+export function update(element, ...children) {
+  children.forEach((child, place) => {
+    const old = element.childNodes[place];
+    if (!old) element.append(child);
+    else if (old.isEqualNode(child)) return;
+    else if (old.nodeName !== child.nodeName) old.replaceWith(child);
+    else if (old.nodeType === Node.TEXT_NODE) old.data = child.data;
+    else {
+      for (const name of old.getAttributeNames()) if (!child.hasAttribute(name)) old.removeAttribute(name);
+      for (const { name, value } of child.attributes) if (old.getAttribute(name) !== value) old.setAttribute(name, value);
+      update(old, ...child.childNodes);
+    }
+  });
+  while (element.childNodes.length > children.length) element.lastChild.remove();
+}
+
 /** Puts a text into an element if it is another one. */
 export function write(element, text) {
   if (element.textContent !== text) element.textContent = text;

@@ -1,9 +1,9 @@
 // Asks the node that serves this page, and shows what it tells.
 // Owns the elements of the page and the rhythm of questions: none while the page is hidden. Invariant: it only reads.
 
-import { aboutVotes, advice, losses } from "./advice.js";
+import { aboutVotes, advice, byName, inOrder, losses, named } from "./advice.js";
 import { chart } from "./charts.js";
-import { h, icon, s, show, write } from "./dom.js";
+import { h, icon, s, show, update, write } from "./dom.js";
 import { Figures } from "./figures.js";
 
 const PAUSE = 2000;
@@ -20,11 +20,13 @@ const rooms = { from: 0, find: "", asked: 0 };
 let happenings = -1;
 let happened = [];
 
-const number = (value, digits = 0) => (value == null ? "–" : value.toLocaleString("en", { maximumFractionDigits: digits }));
+// Making a format costs far more than using it.
+const NUMBERS = [0, 1].map((digits) => new Intl.NumberFormat("en", { maximumFractionDigits: digits }));
+const number = (value, digits = 0) => (value == null ? "–" : NUMBERS[digits].format(value));
 const rate = (value) => number(value, value < 10 ? 1 : 0);
 const size = (bytes) => (bytes == null ? "–" : bytes >= 2 ** 30 ? `${number(bytes / 2 ** 30, 1)} GiB` : `${number(bytes / 2 ** 20)} MiB`);
 const time = (ms) => (ms == null ? "–" : ms >= 1000 ? `${number(ms / 1000, 1)} s` : `${number(ms, ms < 10 ? 1 : 0)} ms`);
-const clock = (ms) => new Date(ms).toLocaleTimeString([], { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" });
+const clock = new Intl.DateTimeFormat([], { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" }).format;
 
 async function ask(path) {
   const answer = await fetch(path, { signal: AbortSignal.timeout(5000) });
@@ -41,16 +43,16 @@ function showAdvice(all) {
 }
 
 /** One row for a process: each cell with its name, for narrow screens. */
-function row(view, member, hasZones) {
+function row(view, member, hasZones, slow) {
   const known = figures.processes.get(member.id);
   const report = known?.error ? undefined : known?.report;
   const isThere = member.alive && !known?.error;
-  const isSlow = figures.slow().some(({ id }) => id === member.id);
+  const isSlow = slow.some(({ id }) => id === member.id);
   const role = isThere ? ROLES[member.role] ?? "joins" : known?.error && member.alive ? "does not answer" : "gone";
   const cell = (label, text, name = "number") => h("td", { class: name, "data-label": label }, text);
   const host = hasZones && member.host ? h("small", {}, member.host) : null;
   const isOwn = member.id === view.status.node.id;
-  const answers = isOwn ? null : figures.answersIn(member.id);
+  const answers = isOwn || !isThere ? null : figures.answersIn(member.id);
   return h("tr", { class: isThere ? undefined : "is-gone", "data-process": member.name },
     h("td", { class: "name", title: `${member.id}, ${member.address}` }, member.name, host),
     h("td", { class: `role${isThere ? "" : " is-bad"}` }, icon(isThere ? member.role ?? "observer" : "bad"), role, view.status.voters.includes(member.id) && !isThere ? ", still has a vote" : ""),
@@ -66,16 +68,16 @@ function row(view, member, hasZones) {
 function showProcesses(view) {
   const { status } = view;
   const hasZones = status.members.some((member) => member.zone);
+  const slow = figures.slow();
   const place = (member) => (hasZones ? `Zone ${member.zone || "not named"}` : `Host ${member.host || "not named"}`);
-  const groups = Map.groupBy(status.members.toSorted((a, b) => a.name.localeCompare(b.name, "en", { numeric: true })), place);
-  const bodies = [...groups].toSorted(([a], [b]) => a.localeCompare(b, "en", { numeric: true })).map(([name, some]) => {
+  const groups = Map.groupBy(status.members.toSorted(byName), place);
+  const bodies = [...groups].toSorted(([a], [b]) => inOrder(a, b)).map(([name, some]) => {
     const alive = some.filter((member) => member.alive).length;
     const all = alive === some.length ? `${alive} alive` : `${alive} of ${some.length} alive`;
-    return h("tbody", {}, h("tr", {}, h("th", { colspan: 9, scope: "rowgroup" }, name, " ", h("span", { class: alive === some.length ? "quiet" : "is-bad" }, all))), some.map((member) => row(view, member, hasZones)));
+    return h("tbody", {}, h("tr", {}, h("th", { colspan: 9, scope: "rowgroup" }, name, " ", h("span", { class: alive === some.length ? "quiet" : "is-bad" }, all))), some.map((member) => row(view, member, hasZones, slow)));
   });
   const table = at("processes").querySelector("table");
-  // Selected text stays selected.
-  if (!document.getSelection()?.containsNode(table, true) || document.getSelection().isCollapsed) table.replaceChildren(table.tHead, ...bodies);
+  update(table, table.tHead.cloneNode(true), ...bodies);
   write(at("votes"), aboutVotes(view));
 }
 
@@ -113,10 +115,13 @@ function showLosses(view) {
 
 /** Leaves out the processes that are gone for long, left on purpose, or have begun anew under the same name. */
 function leaveOutOld({ status }) {
-  const alive = new Set(status.members.filter((member) => member.alive).map((member) => member.name));
+  const current = status.members.filter((member) => member.alive || member.session || status.voters.includes(member.id));
+  const names = new Set(current.map((member) => member.name));
   const isFresh = ({ at_ms: when, kind }) => ["died", "gone"].includes(kind) && when > Date.now() - MOURNED;
-  const isMissed = ({ name }) => !alive.has(name) && happened.some((one) => isFresh(one) && one.text.startsWith(`${name} `));
-  status.members = status.members.filter((member) => member.alive || member.session || status.voters.includes(member.id) || isMissed(member));
+  const isMissed = ({ name }) => !names.has(name) && happened.some((one) => isFresh(one) && one.text.startsWith(`${name} `));
+  // A process that died twice is missed once.
+  const missed = new Map(status.members.filter(isMissed).map((member) => [member.name, member]));
+  status.members = [...current, ...missed.values()];
 }
 
 async function showHistory(view) {
@@ -127,7 +132,7 @@ async function showHistory(view) {
   const [items, nothing] = at("history").querySelectorAll("ol, p");
   nothing.hidden = all.length > 0;
   show(items, all, () => all.map(({ at_ms: when, kind, text }) =>
-    h("li", { class: kind }, icon(kind), h("div", {}, h("time", { datetime: new Date(when).toISOString() }, clock(when)), text))));
+    h("li", { class: kind }, icon(kind), h("div", {}, h("time", { datetime: new Date(when).toISOString() }, clock(when)), named(text, view.status.members)))));
 }
 
 async function showRooms() {
@@ -156,7 +161,6 @@ const KINDS = { string: "bytes", list: "elements", set: "members", hash: "fields
 function describe({ name, keys, room }) {
   const all = keys.map(({ database, kind, expires_ms: left, length, bytes, owners }) => {
     const names = Object.entries(owners).toSorted(([, a], [, b]) => b - a);
-    const parts = kind === "string" ? "" : " parts";
     const bound = names.length === 0 ? "It belongs to no process: it stays until it is deleted."
       : kind === "string" ? `It belongs to ${names.map(([owner]) => owner).join(", ")}, and is gone when that ends.`
         : `Parts of it belong to ${names.slice(0, 10).map(([owner, count]) => `${owner} (${number(count)})`).join(", ")}${names.length > 10 ? " and others" : ""}, and are gone when these end.`;
@@ -214,8 +218,8 @@ async function keepLooking() {
       }
     }
     await new Promise((resolve) => {
-      setTimeout(resolve, PAUSE);
-      document.addEventListener("visibilitychange", resolve, { once: true });
+      if (!document.hidden) setTimeout(resolve, PAUSE);
+      document.onvisibilitychange = resolve;
     });
   }
 }
