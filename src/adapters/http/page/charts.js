@@ -13,8 +13,7 @@ function roundUp(most) {
 }
 
 /** Points with gaps where there is no value. */
-function line(values, span, top) {
-  const x = (place) => ((place + span - values.length) / (span - 1)) * WIDTH;
+function line(values, x, top) {
   const y = (value) => HEIGHT - (value / top) * HEIGHT;
   let pen = "M";
   return values.map((value, place) => {
@@ -25,21 +24,21 @@ function line(values, span, top) {
   }).join("");
 }
 
-/** The shortest of these spans that has room for all values. */
-const SPANS = [30, 60, 150];
+/** The shortest of these spans, in minutes, that has room for all values. */
+const SPANS = [1, 2, 5];
 
 /**
- * Draws `lines` (the first is the main one), each `{ name, values, text }`, into a figure. `pause` is the time between two values in
- * seconds, `format` makes a text of one.
+ * Draws `lines` (the first is the main one), each `{ name, values, text }`, into a figure. `ages` has the age of each value in
+ * minutes, `format` makes a text of one.
  */
-export function chart(figure, { title, lines, pause, format }) {
+export function chart(figure, { title, lines, ages, format }) {
   const [first, ...others] = lines;
-  const span = SPANS.find((room) => room >= first.values.length) ?? first.values.length;
-  const minutes = Math.round((span * pause) / 60);
+  const minutes = SPANS.find((span) => span >= (ages[0] ?? 0)) ?? ages[0];
+  const x = (place) => (1 - ages[place] / minutes) * WIDTH;
   const most = Math.max(...lines.flatMap(({ values }) => values.map((value) => value ?? 0)), 0);
   const top = most > 0 ? roundUp(most) : 1;
-  const path = line(first.values, span, top);
-  const from = (((span - first.values.length) / (span - 1)) * WIDTH).toFixed(1);
+  const path = line(first.values, x, top);
+  const from = x(0).toFixed(1);
   const isWhole = first.values.length > 1 && !first.values.includes(null);
   const label = `${title}: ${lines.map(({ name, text }) => `${name} ${text}`).join(", ")}; at most ${format(most)} within ${minutes} min`;
   const legend = lines.map(({ name, text }, place) => h("span", {}, h("i", { class: place === 0 ? "key-line" : "key-line second" }), place === 0 ? name : `${name} ${text}`));
@@ -49,7 +48,7 @@ export function chart(figure, { title, lines, pause, format }) {
     s("svg", { viewBox: `0 0 ${WIDTH} ${HEIGHT}`, preserveAspectRatio: "none", role: "img", "aria-label": label },
       s("line", { x1: 0, x2: WIDTH, y1: 0, y2: 0 }), s("line", { x1: 0, x2: WIDTH, y1: HEIGHT, y2: HEIGHT }),
       isWhole ? s("path", { class: "under", d: `${path}L${WIDTH} ${HEIGHT}L${from} ${HEIGHT}Z` }) : null,
-      others.map(({ values }) => s("path", { class: "second", d: line(values, span, top) })),
+      others.map(({ values }) => s("path", { class: "second", d: line(values, x, top) })),
       s("path", { d: path })),
     h("div", { class: "axis" }, h("span", { "aria-hidden": "true" }, `${minutes} min ago`), h("span", { class: "legend" }, legend), h("span", { "aria-hidden": "true" }, "now")),
   );

@@ -1,8 +1,9 @@
 // Makes rates, percentiles and judgements of speed out of the totals that processes tell.
 // Owns what this page remembers of earlier answers. Knows no elements. Invariant: a process that began anew starts from nothing.
 
-/** How many answers the charts and the judgement of speed go back. */
-const SAMPLES = 150;
+/** How far the charts go back, in milliseconds. */
+const CHARTED = 5 * 60_000;
+/** How many answers the judgement of speed goes back. */
 const ANSWERS = 8;
 
 /** The time below which so many of the requests stayed, in microseconds; none without requests. */
@@ -44,7 +45,7 @@ export class Figures {
     }
     const { classes, ...point } = sum;
     const time = (share) => quantile(view.classes, classes, share);
-    if (this.began) this.series = [...this.series, { ...point, median: time(0.5), slow: time(0.99) }].slice(-SAMPLES);
+    if (this.began) this.series = [...this.series, { ...point, median: time(0.5), slow: time(0.99) }].filter(({ at }) => at <= now && now - at <= CHARTED);
     this.began ??= now;
   }
 

@@ -7,7 +7,10 @@ import { h, icon, s, show, update, write } from "./dom.js";
 import { Figures } from "./figures.js";
 
 const PAUSE = 2000;
-const ROOMS_PAUSE = 5000;
+/** The pause once all has been well for `CALM_AFTER`. */
+const CALM_PAUSE = 5000;
+const CALM_AFTER = 20_000;
+const ROOMS_PAUSE = 10_000;
 /** How many rooms are shown at once; the node decides it. */
 const ROOMS = 25;
 /** For how long a process that is gone is shown. */
@@ -19,6 +22,7 @@ const figures = new Figures();
 const rooms = { from: 0, find: "", asked: 0 };
 let happenings = -1;
 let happened = [];
+let calmSince = Date.now();
 
 // Making a format costs far more than using it.
 const NUMBERS = [0, 1].map((digits) => new Intl.NumberFormat("en", { maximumFractionDigits: digits }));
@@ -39,6 +43,7 @@ function notice({ level, title, cause, remedy }) {
 }
 
 function showAdvice(all) {
+  if (all.some(({ level }) => level !== "good")) calmSince = Date.now();
   show(at("advice"), all, () => all.map(notice));
 }
 
@@ -84,7 +89,7 @@ function showProcesses(view) {
 function showCharts() {
   const values = (name) => figures.series.map((point) => point[name]);
   const last = figures.series.at(-1) ?? {};
-  const common = { pause: PAUSE / 1000 };
+  const common = { ages: values("at").map((when) => (last.at - when) / 60_000) };
   const perSecond = (value) => `${rate(value)}/s`;
   const micros = (value) => time(value == null ? null : value / 1000);
   chart(at("chart-requests"), { ...common, title: "Requests", format: perSecond, lines: [{ name: "answered", values: values("requests"), text: perSecond(last.requests) }] });
@@ -206,19 +211,21 @@ async function look() {
   if (Date.now() - rooms.asked >= ROOMS_PAUSE) await showRooms();
 }
 
+const pause = () => (Date.now() - calmSince < CALM_AFTER ? PAUSE : CALM_PAUSE);
+
 async function keepLooking() {
   for (;;) {
     if (!document.hidden) {
       try {
         await look();
-        write(at("live"), "Live.");
+        write(at("live"), `Live, every ${pause() / 1000} s.`);
       } catch (error) {
         write(at("live"), "Not live.");
         showAdvice([{ level: "bad", title: "The node that serves this page does not answer", cause: `${error.message}. What stands below is old.`, remedy: "Open the page of another node, or run “quorate status”." }]);
       }
     }
     await new Promise((resolve) => {
-      if (!document.hidden) setTimeout(resolve, PAUSE);
+      if (!document.hidden) setTimeout(resolve, pause());
       document.onvisibilitychange = resolve;
     });
   }
