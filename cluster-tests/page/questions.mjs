@@ -2,11 +2,9 @@
 // With a folder, screenshots go there. Owns: the trouble that is made, and what the page must say about it. Does not own: the nodes
 // (`cluster-tests with`). Invariant: a question that is not answered within its time fails, and so does any error of the page.
 import assert from "node:assert/strict";
-import { execFileSync } from "node:child_process";
 import net from "node:net";
-import puppeteer from "puppeteer-core";
+import { DESK, launch, PHONE, says } from "./browser.mjs";
 
-const PATIENCE = 60_000;
 const [shots] = process.argv.slice(2);
 const list = (name) => process.env[`QUORATE_TEST_${name}`].split(",");
 const [https, resps, pids] = [list("HTTP"), list("RESP"), list("PIDS").map(Number)];
@@ -25,24 +23,13 @@ const connect = (resp) => {
 const say = (socket, ...words) => new Promise((resolve) => socket.write(`*${words.length}\r\n${words.map((word) => `$${Buffer.byteLength(word)}\r\n${word}\r\n`).join("")}`, resolve));
 const answer = (socket) => new Promise((resolve) => socket.once("data", resolve));
 
-const chromium = process.env.CHROMIUM ?? execFileSync("sh", ["-c", "command -v chromium || command -v chromium-browser || command -v google-chrome"], { encoding: "utf8" }).trim();
-const browser = await puppeteer.launch({ executablePath: chromium, args: ["--no-sandbox"] });
-const page = await browser.newPage();
-const errors = [];
-page.on("pageerror", (error) => errors.push(error.message));
-page.on("console", (message) => message.type() === "error" && !message.text().includes("Failed to load resource") && errors.push(message.text()));
-await page.setViewport({ width: 1360, height: 950 });
+const { browser, page, errors } = await launch();
 await page.goto(`http://${https[near]}/`);
 
 /** Waits until a part of the page has all these texts. */
 async function shows(question, part, ...texts) {
   const begin = performance.now();
-  let seen = "";
-  while (!texts.every((text) => seen.includes(text))) {
-    assert.ok(performance.now() - begin < PATIENCE, `${question}: ${part} has no ${JSON.stringify(texts)} but ${JSON.stringify(seen)}`);
-    await pause(100);
-    seen = await page.$eval(part, (element) => element.innerText);
-  }
+  const seen = await says(page, part, ...texts);
   if (shots) await page.screenshot({ path: `${shots}/${question.replaceAll(" ", "-")}.png`, fullPage: true });
   console.log(`ok    ${question} (${((performance.now() - begin) / 1000).toFixed(1)} s)\n        ${seen.split("\n").filter(Boolean).slice(0, 4).join("\n        ")}`);
 }
@@ -63,9 +50,9 @@ function slowDown(pid) {
 
 try {
   await shows("is all well", "#advice", "All is well", " leads");
-  await page.setViewport({ width: 390, height: 844 });
+  await page.setViewport(PHONE);
   assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "a phone must not scroll sideways");
-  await page.setViewport({ width: 1360, height: 950 });
+  await page.setViewport(DESK);
 
   const client = connect(resps[far]);
   // On a busy machine a write may find no leader, and the node of the page may have it late.
