@@ -1,5 +1,5 @@
 # Three nodes and a Colyseus game with two processes, on one machine.
-#   sh deploy/secrets.sh && podman compose -f deploy/compose.yaml up     (or docker compose)
+#   sh deploy/secrets.sh && podman-compose -f deploy/compose.yaml up     (or docker compose)
 # The game: http://localhost:2567 and http://localhost:2568. The page: http://localhost:7380, any name, the password in deploy/secrets/page.
 name: quorate
 
@@ -17,6 +17,7 @@ x-node: &node
 x-game: &game
   image: docker.io/library/node:22-slim
   working_dir: /game
+  command: sh -c "cp /source/game.mjs /source/package.json . && npm install --omit=dev --no-fund --no-audit && exec node game.mjs"
   restart: unless-stopped
   stop_grace_period: 30s
   secrets: [redis]
@@ -42,15 +43,13 @@ services:
   game-1:
     <<: *game
     volumes: ["./game:/source:ro", "game-1:/game"]
-    command: sh -c "cp /source/* . && npm install --no-fund --no-audit && exec node game.mjs"
-    environment: { PORT: "2567", REDIS_HOST: a }
+    environment: { PORT: "2567", NODES: "172.30.0.11,172.30.0.12,172.30.0.13", REDIS_PASSWORD_FILE: /run/secrets/redis }
     ports: ["127.0.0.1:2567:2567"]
     networks: [cluster]
   game-2:
     <<: *game
     volumes: ["./game:/source:ro", "game-2:/game"]
-    command: sh -c "cp /source/* . && npm install --no-fund --no-audit && exec node game.mjs"
-    environment: { PORT: "2568", REDIS_HOST: b }
+    environment: { PORT: "2568", NODES: "172.30.0.11,172.30.0.12,172.30.0.13", REDIS_PASSWORD_FILE: /run/secrets/redis }
     ports: ["127.0.0.1:2568:2568"]
     networks: [cluster]
 
