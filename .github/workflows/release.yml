@@ -1,4 +1,4 @@
-# Builds a release from a tag such as v0.2.0: programs, Debian packages, addons for Node.js, their checksums, and the image.
+# Builds a release from a tag such as v0.2.0: programs, Debian packages, addons and packages for Node.js, their checksums, and the image.
 # `.ci/run` checks the code; this only builds it.
 name: release
 on:
@@ -25,7 +25,7 @@ jobs:
       - run: dist build --tag ${{ github.ref_name }} --target ${{ matrix.target }} --artifacts local
       - if: runner.os == 'Linux'
         run: |
-          cargo install cargo-deb@3 --locked
+          cargo install cargo-deb --version '^3' --locked
           cargo deb --no-build --profile dist --target ${{ matrix.target }} --output target/distrib/
           sh deploy/image-root.sh target/${{ matrix.target }}/dist/quorate target/release/image
           tar --create --file image-${{ runner.arch }}.tar --directory target/release image
@@ -33,7 +33,13 @@ jobs:
         uses: actions/upload-artifact@v4
         with: { name: "image-${{ runner.arch }}", path: "image-*.tar" }
       - uses: actions/upload-artifact@v4
-        with: { name: "release-program-${{ matrix.target }}", path: "target/distrib/quorate*" }
+        with:
+          name: release-program-${{ matrix.target }}
+          if-no-files-found: error
+          # Not the folder that the archive is made from.
+          path: |
+            target/distrib/*.tar.gz
+            target/distrib/*.deb
 
   addons:
     strategy:
@@ -84,6 +90,8 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with: { pattern: "release-*", merge-multiple: true, path: files }
+      - name: Pack the npm package with its addons
+        run: node bindings/node/scripts/pack.mjs files/*.node && mv bindings/node/npm/*.tgz files/
       - run: cd files && sha256sum -- * > SHA256SUMS
       - env: { GH_TOKEN: "${{ github.token }}" }
         run: gh release create "$GITHUB_REF_NAME" files/* --title "$GITHUB_REF_NAME" --notes-file CHANGELOG.md
