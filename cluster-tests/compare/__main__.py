@@ -1,0 +1,34 @@
+"""Runs the comparisons that are named, or all. One that fails does not keep the others from running."""
+import argparse
+import importlib
+import signal
+import sys
+import time
+import traceback
+
+NAMES = ["memory", "calls", "durable", "scripts", "leaderboard", "limits", "streams", "rdb", "jobs"]
+parser = argparse.ArgumentParser(prog="run-compare", description=__doc__)
+parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(NAMES))
+parser.add_argument("--scale", type=float, default=1, help="the share of the full size, such as 0.01")
+parser.add_argument("--rounds", type=int, default=3, help="how often the sides take turns")
+parser.add_argument("--etcd", default="etcd", metavar="PROGRAM", help="for durable")
+parser.add_argument("--server", action="append", metavar="PROGRAM", help="a Redis or Valkey for rdb; can be repeated")
+options = parser.parse_intermixed_args()
+if set(options.names) - set(NAMES) or options.scale <= 0 or options.rounds < 1:
+    parser.error(f"the names are {', '.join(NAMES)}; scale and rounds must be positive")
+
+signal.signal(signal.SIGTERM, lambda *_: sys.exit(1))  # so that the servers are stopped
+names, failed = options.names or NAMES, 0
+for name in names:
+    comparison, start = importlib.import_module(name), time.monotonic()
+    size = max(1, round(comparison.SIZE * options.scale))
+    print(f"== {name}, size {size:,}", flush=True)
+    try:
+        comparison.run(size, options)
+        print(f"ok      {name} in {time.monotonic() - start:.0f} s", flush=True)
+    except Exception:
+        traceback.print_exc()
+        print(f"FAILED  {name}", flush=True)
+        failed += 1
+print(f"{len(names) - failed} passed, {failed} failed")
+sys.exit(bool(failed))

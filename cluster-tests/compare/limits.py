@@ -1,0 +1,58 @@
+"""Scripts that exceed a limit, and how long other clients wait. Redis has no such limits, so it is no side."""
+import hashlib
+import time
+from concurrent.futures import ThreadPoolExecutor, wait
+
+from clients import Client, Refused
+from figures import compare, same
+from servers import THREE
+
+SIZE = 100_000
+SCRIPTS = {
+    "endless": ("while true do end", "time_max"),
+    "allocating": ("local t = {} while true do t[#t + 1] = string.rep('x', 1000) .. #t end", "that scripts may"),
+    "1 GB string": ("return #string.rep('x', 2^30)", "memory"),
+}
+
+
+def exceed(client, script, limit):
+    try:
+        client("EVAL", f"redis.call('SET', KEYS[1], 1) {script}", 1, "effect")
+    except Refused as error:
+        print(error)
+        same("the error names its limit", limit in str(error), True)
+        same("the effect", client("GET", "effect"), None)
+    else:
+        raise AssertionError(f"no error for: {script}")
+
+
+def flood(client, size):
+    scripts = [b"return %d" % n for n in range(size)]
+    same("replies", client.many(("EVAL", script, 0) for script in scripts), list(range(size)))
+    known = client.many(("SCRIPT", "EXISTS", hashlib.sha1(script).hexdigest()) for script in scripts)
+    same("scripts that are kept", known.count([1]), min(size, 10_000))
+
+
+def slowest(port, command, work):
+    client, longest = Client(port), 0
+    while True:
+        start = time.monotonic()
+        client(command, "other")
+        longest = max(longest, time.monotonic() - start)
+        if wait([work], 0.002).done:
+            return longest * 1000
+
+
+def run(size, options):
+    def measure(nodes):
+        figures = {}
+        cases = {name: (exceed, *case) for name, case in SCRIPTS.items()} | {"different scripts": (flood, size)}
+        for name, (act, *arguments) in cases.items():
+            with ThreadPoolExecutor(7) as pool:
+                work = pool.submit(act, Client(nodes.leader().port), *arguments)
+                others = {word: [pool.submit(slowest, node.port, word, work) for node in nodes] for word in ("GET", "INCR")}
+            work.result()
+            figures |= {f"{name}: slowest {word}, ms": max(one.result() for one in waits) for word, waits in others.items()}
+        return figures | {"MiB at most": nodes.memory("VmHWM")}
+
+    compare(THREE, 1, measure)

@@ -1,0 +1,92 @@
+"""RDB files and DUMP, from real servers to a node and back. All types come in their small and large encodings."""
+import subprocess
+
+from clients import Client
+from figures import same
+from servers import QUORATE, REDIS, quorate, redis
+
+SIZE = 20_000
+DATABASES = (0, 5)
+
+
+def commands(size):
+    for n, value in enumerate(["", -1, 300, 70_000, 2**62, "007", "ab" * 20_000, bytes(range(256))]):
+        yield "SET", f"string:{n}", value
+    yield "SET", "expiring", 1, "EX", 86_400
+    for shape, count, form in [("numbers", 20, "%d"), ("small", 20, "m%d"), ("wide", 20, "%09000d"), ("large", size, "m%d")]:
+        for n in range(count):
+            value = form % (-n) ** 9
+            yield "RPUSH", f"list:{shape}", value
+            yield "SADD", f"set:{shape}", value
+            yield "HSET", f"hash:{shape}", value, n
+            yield "ZADD", f"zset:{shape}", n / 7 if n else "-inf", value
+            yield "XADD", f"stream:{shape}", f"{n + 1}-1", f"field{n % 3}", value
+        yield "XDEL", f"stream:{shape}", "2-1"
+        yield "XGROUP", "CREATE", f"stream:{shape}", "group", 0
+        yield "XREADGROUP", "GROUP", "group", "ada", "COUNT", 5, "STREAMS", f"stream:{shape}", ">"
+    yield "XGROUP", "CREATE", "stream:empty", "group", 0, "MKSTREAM"
+
+
+def pairs(words):
+    return list(zip(words[::2], words[1::2]))
+
+
+def content(client, key):
+    match client("TYPE", key):
+        case b"string":
+            return client("GET", key)
+        case b"list":
+            return client("LRANGE", key, 0, -1)
+        case b"set":
+            return set(client("SMEMBERS", key))
+        case b"hash":
+            return dict(pairs(client("HGETALL", key)))
+        case b"zset":
+            return [(name, float(score)) for name, score in pairs(client("ZRANGE", key, 0, -1, "WITHSCORES"))]
+        case b"stream":
+            groups = [group[:8] for group in client("XINFO", "GROUPS", key)]  # Redis 5 tells no more
+            return groups, client("XPENDING", key, "group"), client("XRANGE", key, "-", "+")
+
+
+def keys(client):
+    for database in DATABASES:
+        client("SELECT", database)
+        yield from ((database, key) for key in client("KEYS", "*"))
+
+
+def state(client):
+    return {(database, key): (round(client("TTL", key) / 3600), content(client, key)) for database, key in keys(client)}
+
+
+def copy(source, target):
+    target("FLUSHALL")
+    for database, key in keys(source):
+        target("SELECT", database)
+        target("RESTORE", key, max(0, source("PTTL", key)), source("DUMP", key))
+
+
+def check(way, client, wanted):
+    found = state(client)
+    for key in sorted(found | wanted):
+        same(f"{way}, {key}", found.get(key), wanted.get(key))
+    print(f"  {way:20}{len(found)} keys are equal")
+
+
+def run(size, options):
+    for program in options.server or [REDIS]:
+        print(subprocess.check_output([program, "--version"], text=True).split(" sha")[0])
+        with redis(program) as servers:
+            theirs, backup = Client(servers[0].port), servers.folder / "backup.rdb"
+            for database in DATABASES:
+                theirs.many([("SELECT", database), *commands(size), ("SAVE",)])
+            wanted = state(theirs)
+            with quorate(1, "--restore", servers.folder / "dump.rdb") as [node]:
+                ours = Client(node.port)
+                check("file to quorate", ours, wanted)
+                subprocess.run([QUORATE, "backup", "--format", "rdb", "--http", node.url, backup], check=True, stdout=subprocess.DEVNULL)
+                with redis(program, backup) as [loaded]:
+                    check("file from quorate", Client(loaded.port), wanted)
+                copy(theirs, ours)
+                check("DUMP to quorate", ours, wanted)
+                copy(ours, theirs)
+                check("DUMP from quorate", theirs, wanted)

@@ -1,0 +1,129 @@
+"""Starts servers on the loopback address and tells what they cost. Their logs stay only after a failure."""
+import json
+import os
+import re
+import shutil
+import socket
+import subprocess
+import tempfile
+import time
+import urllib.request
+from contextlib import contextmanager, suppress
+from pathlib import Path
+
+from clients import Refused
+
+QUORATE = os.environ["QUORATE_BIN"]
+REDIS = os.environ.get("QUORATE_REDIS_SERVER", "redis-server")
+
+
+def until(what, condition, seconds=90):
+    deadline = time.monotonic() + seconds
+    while time.monotonic() < deadline:
+        with suppress(OSError, Refused):
+            if found := condition():
+                return found
+        time.sleep(0.01)
+    raise AssertionError(f"waited in vain for {what}")
+
+
+def free_ports(count):
+    listeners = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
+    return [listener.getsockname()[1] for listener in listeners]
+
+
+def http(url, body=None):
+    with urllib.request.urlopen(url, None if body is None else json.dumps(body).encode(), 10) as reply:
+        return json.load(reply)
+
+
+class Servers(list):
+    """The processes of one side."""
+
+    def __enter__(self):
+        self.folder, self.started = Path(tempfile.mkdtemp(prefix="quorate-compare-")), []
+        return self
+
+    def __exit__(self, failure, *_):
+        for process in self.started:
+            process.kill()
+            process.wait()
+        if failure:
+            print(f"the logs are in {self.folder}")
+        else:
+            shutil.rmtree(self.folder)
+
+    def start(self, *words, port=None):
+        log = self.folder / f"{len(self.started)}.log"
+        with log.open("w") as output:
+            process = subprocess.Popen([str(word) for word in words], stdout=output, stderr=output)
+        self.started.append(process)
+        process.log, process.port = log, port
+        return process
+
+    def memory(self, field="VmRSS"):
+        """MiB of the largest process."""
+        return max(int(re.search(rf"{field}:\s*(\d+)", Path(f"/proc/{one.pid}/status").read_text())[1]) for one in self) / 1024
+
+    def spent(self):
+        """Microseconds of processor time, of all processes."""
+        stats = [Path(f"/proc/{one.pid}/stat").read_text().rsplit(")", 1)[1].split() for one in self]
+        return sum(int(stat[11]) + int(stat[12]) for stat in stats) * 1e6 / os.sysconf("SC_CLK_TCK")
+
+
+def printed(process, pattern):
+    until(pattern, lambda: re.search(pattern, process.log.read_text()) or process.poll() is not None)
+    if not (found := re.search(pattern, process.log.read_text())):
+        raise AssertionError(process.log.read_text())
+    return found
+
+
+class Cluster(Servers):
+    def node(self, *flags):
+        seeds = [word for one in self if one.poll() is None for word in ("--seed", one.address)]
+        doors = ["--resp", "127.0.0.1:0", "--http", "127.0.0.1:0"]
+        node = self.start(QUORATE, "serve", "--secret-file", self.folder / "secret", *doors, *seeds, *flags)
+        ready = printed(node, r"ready node=(\S+) cluster=(\S+) resp=\S+:(\d+) http=(\S+)\n")
+        node.id, node.address, node.port, node.url = ready[1], ready[2], int(ready[3]), f"http://{ready[4]}"
+        return node
+
+    def is_whole(self):
+        states = (http(f"{one.url}/status") for one in self)
+        return all(state["node"]["state"] == "ready" and set(state["voters"]) == {one.id for one in self} for state in states)
+
+    def leader(self):
+        return until("a leader", lambda: [one for one in self if http(f"{one.url}/status")["raft"]["role"] == "leader"])[0]
+
+    def replace(self, node):
+        """Kills a node, and waits until a new one votes in its place."""
+        node.kill()
+        node.wait()
+        self[self.index(node)] = self.node("--listen", node.address, "--bootstrap-expect", len(self))
+        until("all nodes to vote", self.is_whole)
+
+
+@contextmanager
+def quorate(count=1, *flags, is_durable=False):
+    with Cluster() as nodes:
+        (nodes.folder / "secret").touch(0o600)
+        (nodes.folder / "secret").write_bytes(subprocess.check_output([QUORATE, "keygen"]))
+        for number in range(count):
+            disk = ["--data-dir", nodes.folder / f"data{number}"] if is_durable else []
+            nodes.append(nodes.node("--bootstrap-expect", count, *disk, *flags))
+        until("all nodes to vote", nodes.is_whole)
+        yield nodes
+
+
+@contextmanager
+def redis(program=REDIS, file=None):
+    with Servers() as servers:
+        if file:
+            shutil.copy(file, servers.folder / "dump.rdb")
+        [port] = free_ports(1)
+        servers.append(servers.start(program, "--port", port, "--bind", "127.0.0.1", "--save", "", "--dir", servers.folder, port=port))
+        printed(servers[0], "Ready to accept")
+        yield servers
+
+
+ONE = {"redis-server": redis, "one node": quorate}
+THREE = {"three nodes": lambda: quorate(3)}
