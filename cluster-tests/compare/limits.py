@@ -10,7 +10,7 @@ from servers import THREE
 SIZE = 100_000
 SCRIPTS = {
     "endless": ("while true do end", "time_max"),
-    "allocating": ("local t = {} while true do t[#t + 1] = string.rep('x', 1000) .. #t end", "that scripts may"),
+    "allocating": ("local t, s = {}, string.rep('x', 100000) while true do t[#t + 1] = #t .. s .. #t end", "that scripts may"),
     "1 GB string": ("return #string.rep('x', 2^30)", "memory"),
 }
 

@@ -1,7 +1,7 @@
 """RDB files and DUMP, from real servers to a node and back. All types come in their small and large encodings."""
 import subprocess
 
-from clients import Client
+from clients import Client, Refused
 from figures import same
 from servers import QUORATE, REDIS, quorate, redis
 
@@ -63,30 +63,44 @@ def copy(source, target):
     for database, key in keys(source):
         target("SELECT", database)
         target("RESTORE", key, max(0, source("PTTL", key)), source("DUMP", key))
+    return state(target)
 
 
-def check(way, client, wanted):
-    found = state(client)
-    for key in sorted(found | wanted):
-        same(f"{way}, {key}", found.get(key), wanted.get(key))
-    print(f"  {way:20}{len(found)} keys are equal")
+def loaded(side):
+    with side as [server]:
+        return state(Client(server.port))
+
+
+def failures(program, size):
+    with redis(program) as servers, quorate() as [node]:
+        theirs, ours, backup = Client(servers[0].port), Client(node.port), servers.folder / "backup.rdb"
+        for database in DATABASES:
+            for client in (theirs, ours):
+                client.many([("SELECT", database), *commands(size)])
+        wanted = state(theirs)
+        theirs("SAVE")
+        subprocess.run([QUORATE, "backup", "--format", "rdb", "--http", node.url, backup], check=True, stdout=subprocess.DEVNULL)
+        with quorate() as [empty]:
+            ways = {
+                "file to quorate": lambda: loaded(quorate(1, "--restore", servers.folder / "dump.rdb")),
+                "file from quorate": lambda: loaded(redis(program, backup)),
+                "DUMP to quorate": lambda: copy(theirs, Client(empty.port)),
+                "DUMP from quorate": lambda: copy(ours, theirs),
+            }
+            for way, move in ways.items():
+                try:
+                    found = move()
+                    for key in sorted(found | wanted):
+                        same(key, found.get(key), wanted.get(key))
+                    print(f"  {way:20}{len(found)} keys are equal")
+                except (AssertionError, OSError, Refused) as error:
+                    print(f"  {way:20}FAILED: {error}")
+                    yield program, way
 
 
 def run(size, options):
+    failed = []
     for program in options.server or [REDIS]:
         print(subprocess.check_output([program, "--version"], text=True).split(" sha")[0])
-        with redis(program) as servers:
-            theirs, backup = Client(servers[0].port), servers.folder / "backup.rdb"
-            for database in DATABASES:
-                theirs.many([("SELECT", database), *commands(size), ("SAVE",)])
-            wanted = state(theirs)
-            with quorate(1, "--restore", servers.folder / "dump.rdb") as [node]:
-                ours = Client(node.port)
-                check("file to quorate", ours, wanted)
-                subprocess.run([QUORATE, "backup", "--format", "rdb", "--http", node.url, backup], check=True, stdout=subprocess.DEVNULL)
-                with redis(program, backup) as [loaded]:
-                    check("file from quorate", Client(loaded.port), wanted)
-                copy(theirs, ours)
-                check("DUMP to quorate", ours, wanted)
-                copy(ours, theirs)
-                check("DUMP from quorate", theirs, wanted)
+        failed += failures(program, size)
+    same("ways that failed", failed, [])
