@@ -6,7 +6,7 @@
 /// The reversed polynomial.
 const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
 
-const TABLE: [u64; 256] = table();
+static TABLE: [u64; 256] = table();
 
 const fn table() -> [u64; 256] {
     let mut table = [0_u64; 256];
