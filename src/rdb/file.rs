@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::Value;
 use super::input::{Error, Input, Limits};
-use super::read::{module_name, skip_module, value};
+use super::read::{VERSION_VALKEY, module_name, skip_module, value};
 
 /// The version of Redis 8, whose files differ from those of 7.4 in types of their own alone.
 pub(super) const VERSION_MAX: u32 = 14;
@@ -18,12 +18,15 @@ pub(super) const VERSION_MAX: u32 = 14;
 /// The first version with a checksum.
 const VERSION_SUMMED: u32 = 5;
 
-const MAGIC: &[u8; 5] = b"REDIS";
+const MAGIC: &[u8] = b"REDIS";
+
+/// Valkey has a name and versions of its own since 9.0.
+const MAGIC_VALKEY: &[u8] = b"VALKEY";
 
 /// Tells whether a file that begins with these bytes is an RDB file.
 #[must_use]
 pub fn is_file(begin: &[u8]) -> bool {
-    begin.starts_with(MAGIC)
+    begin.starts_with(MAGIC) || begin.starts_with(MAGIC_VALKEY)
 }
 
 /// A key with its value.
@@ -65,11 +68,12 @@ impl<R: Read> FileReader<R> {
     /// When it is no such file, or of a later version.
     pub fn new(source: R) -> Result<Self, Error> {
         let mut input = Input::new(source, Limits::NONE);
-        let (magic, digits) = (input.array::<5>()?, input.array::<4>()?);
-        let digits = std::str::from_utf8(&digits).ok().filter(|_| magic == *MAGIC);
+        let head = input.array::<9>()?;
+        let digits = head.strip_prefix(MAGIC).or_else(|| head.strip_prefix(MAGIC_VALKEY));
+        let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
         let version = digits.and_then(|digits| digits.parse().ok());
         let version = version.ok_or_else(|| input.damaged("this is no RDB file"))?;
-        if !(1..=VERSION_MAX).contains(&version) {
+        if !(1..=VERSION_MAX).contains(&version) && version != VERSION_VALKEY {
             return Err(Error::Version { found: version, known: VERSION_MAX });
         }
         let left_out = BTreeSet::new();
@@ -119,7 +123,7 @@ impl<R: Read> FileReader<R> {
     fn entry(&mut self, kind: u8, deadline: Option<u64>) -> Result<Option<FileEntry>, Error> {
         self.input.begin();
         let key = self.input.text()?;
-        let value = value(&mut self.input, kind).map_err(|error| {
+        let value = value(&mut self.input, kind, self.version).map_err(|error| {
             let Error::Module { name, .. } = error else { return error };
             Error::Module { key: String::from_utf8_lossy(&key).into_owned(), name }
         })?;

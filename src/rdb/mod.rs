@@ -1,6 +1,6 @@
 //! Redis' own formats: what `DUMP` gives and what an RDB file holds, as plain data and back.
 //!
-//! Owns every encoding in which Redis 2.4 to 7.4 and Valkey 8 write a value, and the plain one in which values are written here.
+//! Owns every encoding in which Redis 2.4 to 7.4 and Valkey 8 and 9 write a value, and the plain one in which values are written here.
 //! Does not know the keyspace, and opens no file: it reads from whatever is handed in. Invariants: no bytes make it panic; memory
 //! grows with the bytes that have come, never with a length that they name.
 //!

@@ -22,12 +22,14 @@ pub fn restore(payload: &[u8], limits: Limits) -> Result<Value, Error> {
     let [low, high, sum @ ..] = *foot;
     let summed = payload.get(..value.len().saturating_add(2)).unwrap_or_default();
     let found = u16::from_le_bytes([low, high]).into();
-    if found > known || crc64(0, summed) != u64::from_le_bytes(sum) {
+    if (found > known && found != read::VERSION_VALKEY)
+        || crc64(0, summed) != u64::from_le_bytes(sum)
+    {
         return Err(Error::Version { found, known });
     }
     let mut input = Input::new(value, limits);
     let kind = input.byte()?;
-    let restored = read::value(&mut input, kind)?;
+    let restored = read::value(&mut input, kind, found)?;
     if restored.is_empty() {
         return Err(input.damaged("a collection without elements"));
     }

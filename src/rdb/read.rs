@@ -10,6 +10,9 @@ use super::input::{Error, Input};
 use super::packed::{Form, unpack, unpack_into};
 use super::{Field, Value, stream};
 
+/// The version of the format that Valkey 9 writes.
+pub(super) const VERSION_VALKEY: u32 = 80;
+
 /// What stands between the members of a sorted set.
 #[derive(Clone, Copy)]
 enum Score {
@@ -18,13 +21,13 @@ enum Score {
 }
 
 /// Reads what stands behind a key, whose type is `kind`.
-pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Value, Error> {
+pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8, version: u32) -> Result<Value, Error> {
     Ok(match kind {
         0 => Value::String(input.text()?),
         1 => Value::List(texts(input)?),
         2 => Value::Set(texts(input)?),
         3 => Value::Sorted(members(input, Score::Text)?),
-        4 => Value::Hash(fields(input)?),
+        4 => Value::Hash(fields(input, false)?),
         5 => Value::Sorted(members(input, Score::Binary)?),
         6 | 7 => return Err(module(input)),
         9 => Value::Hash(paired(input, Form::Zipmap)?),
@@ -38,6 +41,7 @@ pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Value, Er
         17 => Value::Sorted(scored(input, Form::Listpack)?),
         18 => Value::List(nodes(input, true)?),
         20 => Value::Set(unpack(input, Form::Listpack)?),
+        22 if version == VERSION_VALKEY => Value::Hash(fields(input, true)?),
         22 => Value::Hash(expiring_fields(input, None)?),
         23 => Value::Hash(packed_expiring(input)?),
         24 => {
@@ -99,12 +103,14 @@ fn parse<R: Read, T: std::str::FromStr>(input: &Input<R>, text: &[u8]) -> Result
     number.ok_or_else(|| input.damaged("a text that should be a number"))
 }
 
-fn fields<R: Read>(input: &mut Input<R>) -> Result<Vec<Field>, Error> {
+/// In Valkey each field may be followed by its deadline, or by -1.
+fn fields<R: Read>(input: &mut Input<R>, has_deadlines: bool) -> Result<Vec<Field>, Error> {
     let mut fields = Vec::new();
     for _ in 0..input.length()? {
         input.elements(2)?;
         let (name, value) = (input.text()?, input.text()?);
-        fields.push(Field { name, value, deadline: None });
+        let deadline = has_deadlines.then(|| input.number()).transpose()?;
+        fields.push(Field { name, value, deadline: deadline.filter(|at| *at != u64::MAX) });
     }
     Ok(fields)
 }

@@ -323,3 +323,17 @@ fn a_value_of_a_module_is_named() {
     let error = FileReader::new(&file[..]).unwrap().next_key().unwrap_err().to_string();
     assert!(error.contains("'doc'") && error.contains("'ReJSON-RL'"), "{error}");
 }
+
+#[test]
+fn fields_that_expire_are_read_as_valkey_9_writes_them() {
+    // HSET h a 1 b 2, HPEXPIREAT h 4000000000000 FIELDS 1 a, DUMP h
+    let dump = b"\x16\x02\x01\x61\xc0\x01\x00\x40\x94\x52\xa3\x03\x00\x00\x01\x62\xc0\x02\
+        \xff\xff\xff\xff\xff\xff\xff\xff\x50\x00\xd7\xc8\xef\xad\x4b\x63\x2b\xce";
+    let Value::Hash(fields) = restore(dump, Limits::NONE).unwrap() else { panic!("no hash") };
+    let deadlines: BTreeMap<_, _> = fields.iter().map(|it| (it.name[0], it.deadline)).collect();
+    assert_eq!(deadlines, [(b'a', Some(4_000_000_000_000)), (b'b', None)].into());
+    let file = [b"VALKEY080\x16\x01h", &dump[1..dump.len() - 10], b"\xff", &[0; 8]].concat();
+    assert!(is_file(&file));
+    let entry = FileReader::new(&file[..]).unwrap().next_key().unwrap().unwrap();
+    assert_eq!(entry.value, Value::Hash(fields));
+}
