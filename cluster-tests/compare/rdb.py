@@ -1,4 +1,5 @@
 """RDB files and DUMP, from real servers to a node and back. All types come in their small and large encodings."""
+import re
 import subprocess
 
 from clients import Client, Refused
@@ -79,6 +80,12 @@ def failures(program, size):
                 client.many([("SELECT", database), *commands(size)])
         wanted = state(theirs)
         theirs("SAVE")
+        if re.search(rb"redis_version:[56]\.", theirs("INFO", "server")):
+            print("  left out: streams from quorate, which need Redis 7")
+            for _, key in keys(ours):
+                if key.startswith(b"stream:"):
+                    ours("DEL", key)
+        given = {key: wanted[key] for key in keys(ours)}
         subprocess.run([QUORATE, "backup", "--format", "rdb", "--http", node.url, backup], check=True, stdout=subprocess.DEVNULL)
         with quorate() as [empty]:
             ways = {
@@ -89,9 +96,9 @@ def failures(program, size):
             }
             for way, move in ways.items():
                 try:
-                    found = move()
-                    for key in sorted(found | wanted):
-                        same(key, found.get(key), wanted.get(key))
+                    found, right = move(), given if "from" in way else wanted
+                    for key in sorted(found | right):
+                        same(key, found.get(key), right.get(key))
                     print(f"  {way:20}{len(found)} keys are equal")
                 except (AssertionError, OSError, Refused) as error:
                     print(f"  {way:20}FAILED: {error}")

@@ -205,7 +205,7 @@ pub(crate) enum Format {
     /// Everything, for another cluster
     #[default]
     Quorate,
-    /// An RDB file, which Redis 5 and later load
+    /// An RDB file, which Redis 5 and later load; with streams Redis 7
     Rdb,
 }
 

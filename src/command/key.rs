@@ -105,7 +105,7 @@ pub enum KeyCommand {
     /// DUMP key
     /// ```
     ///
-    /// Reply: the bytes that RESTORE takes, here and in Redis 5 and later; nil without a key. Cost: O(elements).
+    /// Reply: the bytes that RESTORE takes, here and in Redis; nil without a key. Cost: O(elements).
     /// Source: <https://redis.io/commands/dump>, Redis 7.2.
     Dump {
         /// The key.

@@ -169,7 +169,7 @@ impl Consensus {
         Ok(encode(self.shared.state.snapshot_meta(), snapshot))
     }
 
-    /// The same as an RDB file, which Redis 5 and later load. What is bound to a process is not in it.
+    /// The same as an RDB file, which Redis loads. What is bound to a process is not in it.
     ///
     /// # Errors
     /// As [`Consensus::confirm_read`].

@@ -211,7 +211,7 @@ impl Snapshot {
         Clocks { steady: self.now, offset: self.offset, expires: true }
     }
 
-    /// Encodes all keys as an RDB file, piece by piece, which Redis 5 and later load. What is bound to a process is in it like
+    /// Encodes all keys as an RDB file, piece by piece, which Redis loads. What is bound to a process is in it like
     /// everything else.
     pub fn redis_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
         let clocks = self.clocks();

@@ -209,7 +209,7 @@ impl Node {
         self.consensus().backup().await.map_err(|error| self.explain(error))
     }
 
-    /// The same as an RDB file, which Redis 5 and later load. What is bound to a process is not in it.
+    /// The same as an RDB file, which Redis loads. What is bound to a process is not in it.
     ///
     /// # Errors
     /// As for a read.
