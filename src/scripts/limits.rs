@@ -63,7 +63,7 @@ impl Limits {
 /// The end of a script that wants more memory than there is.
 pub(super) fn memory_is_up(limit: usize) -> Stopped {
     let text = format!(
-        "ERR the script needs more than the {limit} bytes of memory that scripts may use; it had no effect"
+        "ERR the script needs more than the {limit} bytes of memory that scripts may use (scripts.memory_max); it had no effect"
     );
     Stopped { error: Error::Text(text.into()), is_late: false }
 }

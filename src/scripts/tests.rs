@@ -241,7 +241,7 @@ fn a_script_leaves_nothing_to_the_next() {
 #[test]
 fn a_script_that_exceeds_a_limit_has_no_effect() {
     let mut bare = Bare::new();
-    let memory = "-ERR the script needs more than the 67108864 bytes of memory that scripts may use; it had no effect";
+    let memory = "-ERR the script needs more than the 67108864 bytes of memory that scripts may use (scripts.memory_max); it had no effect";
     for (script, expected) in [
         ("while true do end", "-ERR too late"),
         ("while true do pcall(function() while true do end end) end", "-ERR too late"),
