@@ -116,7 +116,7 @@ fn listed(texts: &[Bytes], owners: &BTreeMap<Bytes, String>, from: usize, find: 
         let owner = owners.get(id).map(String::as_str);
         add(&mut processes, owner.unwrap_or(&row.process_id), row.clients);
         add(&mut kinds, &row.name, row.clients);
-        let names = [&row.room_id, &row.name, &row.process_id];
+        let names = [&*row.room_id, &*row.name, &*row.process_id, owner.unwrap_or_default()];
         if find.is_empty() || names.iter().any(|name| name.to_lowercase().contains(&find)) {
             found.push((row, owner.unwrap_or_default()));
         }
