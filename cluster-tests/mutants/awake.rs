@@ -14,7 +14,7 @@ pub fn is_awake(name: &str) -> bool {
     AWAKE.get_or_init(|| std::env::var("QUORATE_MUTANT").ok()).as_deref() == Some(name)
 }
 
-/// Keeps the clock of the node that is about to read.
+/// Keeps the clock of the node that is about to read or to apply an entry.
 pub fn set_local_clock(now: Timestamp) {
     CLOCK.store(now.as_millis(), Ordering::Relaxed);
 }
