@@ -33,9 +33,11 @@
 
 pub mod adapters;
 pub mod bridge;
+#[doc(hidden)]
 pub mod codec;
 pub mod command;
 pub mod consensus;
+#[doc(hidden)]
 pub mod host;
 pub mod ids;
 pub mod keyspace;
@@ -43,10 +45,13 @@ pub mod membership;
 pub mod node;
 pub mod presence;
 pub mod pubsub;
+#[doc(hidden)]
 pub mod rdb;
 pub mod rendezvous;
+#[doc(hidden)]
 pub mod resp;
 pub mod scripts;
+#[doc(hidden)]
 pub mod storage;
 #[cfg(test)]
 mod tidy;
