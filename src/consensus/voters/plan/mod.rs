@@ -141,7 +141,7 @@ fn settle(view: &View, now: &Nodes) -> Decision {
         return decide(Step::Forget(idle), reason);
     }
     let (answer, all) = (view.count(now, Life::Answers), now.len());
-    decide(Step::Rest, format!("{answer} of {all} voters answer; no vote is to be moved now"))
+    decide(Step::Rest, format!("{answer} of {all} voters answer"))
 }
 
 /// The next step towards `goal`: learners first, then, when all of them are near, the vote.
