@@ -350,8 +350,8 @@ impl Stages {
 
     async fn demote(&self, messages: &Messages, redis: &mut WriteBack) -> Result<(), Error> {
         let shared = &self.shared;
-        in_time(CATCH_UP_MAX, messages.flush()).await?;
         redis.round(shared).await?;
+        in_time(CATCH_UP_MAX, messages.flush()).await?;
         let held = in_time(HOLD_MAX, shared.switch.hold()).await?;
         let mut steps = self.steps.lock().await;
         steps.appoint(Primary::Neither).await?;
