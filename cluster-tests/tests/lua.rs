@@ -122,33 +122,33 @@ async fn a_script_that_does_not_end_keeps_nobody_from_reading_and_others_from_wr
     assert!(matches!(attempt(writer, &[b"SET", b"k", b"0"]).await, Effect::Done(_)));
     let script = [&b"EVAL"[..], b"redis.call('SET', 'k', 'x') while true do end", b"0"];
     let is_over = AtomicBool::new(false);
-    let (ended, longest, reads) = tokio::join!(
+    let reads = AtomicU64::new(0);
+    let (ended, overtaking, read) = tokio::join!(
         async {
             let ended = attempt(endless, &script).await;
             is_over.store(true, Ordering::Relaxed);
             ended
         },
         async {
-            let mut longest = Duration::ZERO;
+            let mut most = 0;
             while !is_over.load(Ordering::Relaxed) {
-                let asked = Instant::now();
+                let before = reads.load(Ordering::Relaxed);
                 let written = attempt(writer, &[b"INCR", b"n"]).await;
                 assert!(matches!(written, Effect::Done(_)), "{written:?}");
-                longest = longest.max(asked.elapsed());
+                most = most.max(reads.load(Ordering::Relaxed) - before);
             }
-            longest
+            most
         },
         async {
-            let mut reads = 0;
             while !is_over.load(Ordering::Relaxed) {
                 assert_eq!(read_number(reader, &[b"GET", b"k"]).await?, 0, "no effect is seen");
-                reads += 1;
+                reads.fetch_add(1, Ordering::Relaxed);
             }
-            Outcome::Ok(reads)
+            Outcome::Ok(())
         }
     );
     assert!(matches!(&ended, Effect::Unknown(text) if text.contains("ran longer")), "{ended:?}");
-    assert!(longest < Duration::from_secs(8), "a write waited for {longest:?}");
-    assert!(reads? > 100, "a read does not wait for the script");
+    read?;
+    assert!(overtaking > 5, "only {overtaking} reads were answered while a write waited");
     Ok(())
 }
