@@ -20,7 +20,8 @@ async function following(old, words = [], seed = undefined) {
 }
 
 async function refused(words, why, seed) {
-  const server = await node(words, seed);
+  // It may end before it has said that it is ready.
+  const server = await node(words, seed).catch((ended) => ended);
   assert.equal((await server.ended)[0], 1);
   assert.match(server.output, why);
 }

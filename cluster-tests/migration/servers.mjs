@@ -31,7 +31,7 @@ async function start(program, words, ready) {
   let isEnded = false;
   ended.then(() => (isEnded = true));
   await until(() => ready.test(server.output) || isEnded);
-  if (!ready.test(server.output)) throw new Error(server.output);
+  if (!ready.test(server.output)) throw Object.assign(new Error(server.output), server);
   return server;
 }
 
