@@ -10,7 +10,7 @@ use super::{Cause, Kind, PubSub};
 impl PubSub {
     /// Gives a message to the listeners of this node alone; gives how many subscriptions it reached.
     pub fn announce(&self, channel: &[u8], payload: Bytes) -> u64 {
-        let post = Post { channel, payload: &payload, position: 0, frame: None };
+        let post = Post { channel, payload: &payload, position: 0 };
         self.hub().state().deliver(Kind::Channel, post)
     }
 

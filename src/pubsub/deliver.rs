@@ -1,15 +1,15 @@
 //! From a message that has come to the queues of those on this node who listen.
 //!
-//! Owns the memory that all of them share: one piece for each message, with its channel and its payload. Does not decide who
+//! Owns the memory that all of them share: one piece for each run, with its channel and its payloads. Does not decide who
 //! listens, nor what a full queue loses. Invariant: a queue gets the messages of a run in their order, and its owner is woken once.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::hub::{Listener, State};
 use super::interest::Event;
 use super::queue::Pushed;
 use super::table::SubscriberId;
-use super::{Kind, Message, wire};
+use super::{Kind, Message, Policy};
 
 /// Smaller messages are copied out of the buffer they came in, which may be much larger than they are.
 const COPY_MAX: usize = 16 * 1024;
@@ -21,28 +21,19 @@ pub(super) struct Post<'a> {
     pub(super) payload: &'a Bytes,
     /// The log position of the last write of its publisher's node.
     pub(super) position: u64,
-    /// The frame that it was encoded to, if it was; what is not encoded may be a small piece of a large read buffer.
-    pub(super) frame: Option<&'a Bytes>,
 }
 
-impl Post<'_> {
-    /// Gives channel and payload in one piece of memory that keeps nothing much larger alive.
-    fn own(&self) -> (Bytes, Bytes) {
-        let Self { channel, payload, frame, .. } = self;
-        let length = channel.len();
-        if let Some(frame) = frame {
-            return wire::parts_of(frame, length);
-        }
-        let size = length.saturating_add(payload.len());
-        if size >= COPY_MAX {
-            return (Bytes::copy_from_slice(channel), (*payload).clone());
-        }
-        let mut own = BytesMut::with_capacity(size);
-        own.extend_from_slice(channel);
-        own.extend_from_slice(payload);
-        let mut own = own.freeze();
-        (own.split_to(length), own)
-    }
+/// Copies the channel and the small payloads of a run into one piece of memory.
+fn own_run(channel: &[u8], run: &[Post<'_>]) -> (Bytes, Vec<Bytes>) {
+    let payloads = || run.iter().map(|post| post.payload);
+    let small = || payloads().filter(|payload| payload.len() < COPY_MAX);
+    let mut all = Vec::with_capacity(channel.len() + small().map(Bytes::len).sum::<usize>());
+    all.extend_from_slice(channel);
+    small().for_each(|payload| all.extend_from_slice(payload));
+    let mut all = Bytes::from(all);
+    let channel = all.split_to(channel.len());
+    let own = |it: &Bytes| if it.len() < COPY_MAX { all.split_to(it.len()) } else { it.clone() };
+    (channel, payloads().map(own).collect())
 }
 
 /// Gives a payload that does not keep a much larger buffer alive.
@@ -62,24 +53,25 @@ impl State {
     /// Delivers messages to one channel, in their order; adds to `reached` how many subscriptions each of them reached.
     pub(super) fn deliver_run(&mut self, kind: Kind, run: &[Post<'_>], reached: &mut [u64]) {
         let Some(Post { channel, .. }) = run.first() else { return };
-        let mut owned: Vec<(Bytes, Bytes)> = Vec::new();
+        let mut owned = None;
         let mut overflowed: Vec<SubscriberId> = Vec::new();
         let mut delivered = 0;
         self.table.matching(kind, channel, |found| {
-            if owned.is_empty() {
-                owned.extend(run.iter().map(Post::own));
-            }
+            let Listener { queue, policy } = found.listener;
+            let (channel, payloads) = &*owned.get_or_insert_with(|| own_run(channel, run));
+            // A queue that may keep a part of the run gets copies.
+            let is_shared = *policy == Policy::Disconnect || run.len() == 1;
+            let share = |bytes: &Bytes| if is_shared { bytes.clone() } else { own(bytes) };
             let pattern = (found.kind == Kind::Pattern).then(|| found.name.clone());
-            let messages = run.iter().zip(&owned).map(|(post, (channel, payload))| Message {
+            let messages = run.iter().zip(payloads).map(|(post, payload)| Message {
                 kind: found.kind,
                 pattern: pattern.clone(),
-                channel: channel.clone(),
-                payload: payload.clone(),
+                channel: share(channel),
+                payload: share(payload),
                 position: post.position,
                 is_ahead: false,
                 replaced: 0,
             });
-            let Listener { queue, policy } = found.listener;
             let mut reached = reached.iter_mut();
             queue.push_all(*policy, messages, |pushed| {
                 let count = reached.next();

@@ -68,13 +68,18 @@ impl<A> Gather<A> {
         is_last: bool,
         add: impl FnOnce(&mut A),
     ) {
+        self.take(id, peer, |sum| {
+            add(sum);
+            is_last
+        });
+    }
+
+    /// The same, where `add` tells whether the piece was the last.
+    pub(super) fn take(&mut self, id: u64, peer: NodeId, add: impl FnOnce(&mut A) -> bool) {
         let Some(wait) = self.waits.get_mut(&id) else { return };
-        if wait.left.contains(&peer) {
-            add(&mut wait.sum);
-            if is_last {
-                wait.left.remove(&peer);
-                self.settle(id);
-            }
+        if wait.left.contains(&peer) && add(&mut wait.sum) {
+            wait.left.remove(&peer);
+            self.settle(id);
         }
     }
 

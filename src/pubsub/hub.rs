@@ -21,6 +21,7 @@ use super::queue::{Queue, Totals};
 use super::requests::Requests;
 use super::subscriber::Subscriber;
 use super::table::{Limits, Table};
+use super::tally::Tally;
 use super::traffic::Traffic;
 use super::wire::Answer;
 use super::{Config, Policy, QueueLimits};
@@ -56,7 +57,7 @@ pub(super) struct State {
     pub(super) ways_back: BTreeMap<NodeId, Arc<WayBack>>,
     /// Who waits until a subscription is in effect.
     pub(super) waiting: BTreeMap<Ticket, oneshot::Sender<()>>,
-    pub(super) counts: Gather<u64>,
+    pub(super) counts: Gather<Tally>,
     pub(super) questions: Gather<Vec<Answer>>,
     /// The members that were asked for their lane, by the id of the request.
     pub(super) attaching: BTreeMap<u64, (NodeId, oneshot::Sender<()>)>,

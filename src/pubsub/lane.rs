@@ -339,12 +339,7 @@ impl Hub {
         let Some(lane) = state.lane(peer, outbox) else { return Ok(()) };
         lane.is_silent = false;
         match control {
-            Control::Counts(counts) => {
-                for (id, count) in counts {
-                    let add = |sum: &mut u64| *sum = sum.saturating_add(count);
-                    state.counts.answered(id, peer, true, add);
-                }
-            }
+            Control::Counts(counts) => state.counted(peer, &counts),
             Control::Answer { id, answer, is_last } => {
                 state.questions.answered(id, peer, is_last, |answers| answers.push(answer));
             }

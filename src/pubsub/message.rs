@@ -1,7 +1,7 @@
 //! What is published and what arrives.
 //!
-//! Owns the shape of a message, of the three ways to listen, and of the news that something is missing. Invariant: a payload
-//! is shared, never copied per subscriber.
+//! Owns the shape of a message, of the three ways to listen, and of the news that something is missing. Invariant: a large
+//! payload is shared, never copied per subscriber.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -18,6 +18,7 @@ mod ask;
 mod backlog;
 mod causal;
 mod config;
+mod count;
 mod datagram;
 mod deliver;
 mod effect;
@@ -38,6 +39,7 @@ mod requests;
 mod server;
 mod subscriber;
 mod table;
+mod tally;
 #[cfg(test)]
 mod tests;
 mod traffic;
@@ -48,17 +50,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt;
 use tokio::time::{Instant, timeout_at};
 
 pub use self::causal::Positions;
 use self::causal::Stateless;
 pub use self::config::{Config, Policy, QueueLimits};
+pub(crate) use self::count::Counts;
 pub use self::datagram::{UNRELIABLE_MAX, UnreliableReport};
 pub use self::error::Error;
 use self::hub::Hub;
 use self::lane::{Links, PeerLane};
 pub use self::message::{Cause, Delivery, Draft, Kind, Lost, Message};
-use self::publish::Count;
 pub use self::queue::{Counters, QueueReport};
 pub use self::reach::Reach;
 pub use self::report::{LaneReport, SlowSubscriber, SubscribersReport};
@@ -139,7 +142,7 @@ impl PubSub {
         want_count: bool,
     ) -> Result<impl Future<Output = u64> + Send + use<>, Error> {
         let count = self.hub().publish(kind, channel, payload, want_count)?;
-        Ok(async move { count.known().await.count })
+        Ok(async move { count.only().await.count })
     }
 
     /// Publishes many messages in their order, as [`PubSub::publish`] each of them: cheaper, because lanes and listeners are woken
@@ -152,9 +155,25 @@ impl PubSub {
         drafts: &[Draft],
         want_count: bool,
     ) -> Vec<Result<impl Future<Output = u64> + Send + use<>, Error>> {
-        let counts = self.hub().publish_all(drafts, want_count);
-        let count = |count: Count| async move { count.known().await.count };
-        counts.into_iter().map(|asked| Ok(count(asked?))).collect()
+        let mut all = Vec::with_capacity(drafts.len());
+        for run in self.hub().publish_all(drafts, want_count) {
+            match run {
+                Ok(run) => {
+                    let places = 0..run.len();
+                    let counts = run.each().map(Arc::new).shared();
+                    all.extend(places.map(|at| {
+                        Ok(counts.clone().map(move |counts| counts.get(at).copied().unwrap_or(0)))
+                    }));
+                }
+                Err(error) => all.push(Err(error)),
+            }
+        }
+        all
+    }
+
+    /// The same, with one wait for each run of messages to one channel.
+    pub(crate) fn publish_runs(&self, drafts: &[Draft]) -> Vec<Result<Counts, Error>> {
+        self.hub().publish_all(drafts, true)
     }
 
     /// Publishes what may be lost, for state that the next message replaces: one QUIC datagram to each peer that may listen

@@ -48,8 +48,6 @@ struct Waiting {
     /// The number after the last message that the receiver knows of, by having been sent it or told of its loss.
     told: u64,
     dropped: u64,
-    /// Whether messages came that nobody was woken for.
-    is_held: bool,
     /// How many messages, and how many bytes with everything, were taken to be written.
     sent: u64,
     sent_bytes: u64,
@@ -94,29 +92,37 @@ impl Outbox {
     }
 
     /// Numbers a message and appends it; gives false when it was dropped instead.
-    pub(super) fn push_message(&self, frame: Bytes) -> bool {
-        let is_kept = self.hold_message(frame);
-        self.wake();
-        is_kept
+    #[cfg(test)]
+    fn push_message(&self, frame: Bytes) -> bool {
+        self.push_messages(&[frame]) == 1
     }
 
-    /// As [`Outbox::push_message`], but nobody is woken for it before [`Outbox::wake`].
-    pub(super) fn hold_message(&self, frame: Bytes) -> bool {
+    /// Numbers messages and appends them, up to the first that does not fit. Gives how many it has kept.
+    pub(super) fn push_messages(&self, frames: &[Bytes]) -> usize {
+        let size =
+            |frames: &[Bytes]| frames.iter().map(|it| OVERHEAD + it.len() as u64).sum::<u64>();
         let mut waiting = self.waiting.lock();
-        let number = waiting.next;
-        waiting.next += 1;
-        let is_kept = self.push(&mut waiting, self.limit, Parcel { number: Some(number), frame });
-        waiting.dropped += u64::from(!is_kept);
-        // Also for a dropped one: when nothing else waits, its number is told alone.
-        waiting.is_held = true;
-        is_kept
-    }
-
-    /// Wakes who takes, if messages came since it was woken for the last time.
-    pub(super) fn wake(&self) {
-        if std::mem::take(&mut self.waiting.lock().is_held) {
-            self.arrival.notify_one();
+        let room = if self.is_open() { self.limit.saturating_sub(waiting.bytes) } else { 0 };
+        let is_cut = room < size(frames);
+        let (mut kept, mut bytes) = (0, 0);
+        for (number, frame) in (waiting.next..).zip(frames) {
+            bytes += size(std::slice::from_ref(frame));
+            if bytes > room {
+                break;
+            }
+            // The frames share their memory: some of them must not keep all of it.
+            let frame = if is_cut { Bytes::copy_from_slice(frame) } else { frame.clone() };
+            let parcel = Parcel { number: Some(number), frame };
+            waiting.bytes += parcel.cost();
+            waiting.parcels.push_back(parcel);
+            kept += 1;
         }
+        waiting.next += frames.len() as u64;
+        waiting.dropped += (frames.len() - kept) as u64;
+        drop(waiting);
+        // Also for dropped ones: when nothing else waits, their number is told alone.
+        self.arrival.notify_one();
+        kept
     }
 
     /// Appends a control frame; gives false when it was dropped instead.
@@ -295,6 +301,15 @@ mod tests {
         let frames = outbox.take().await.unwrap();
         assert_eq!(runs(frames), [Some(0), None, None, Some(3), None]);
         assert_eq!(outbox.first(), 4);
+        assert_eq!(outbox.fill().bytes, 0);
+    }
+
+    #[tokio::test]
+    async fn a_run_is_kept_up_to_the_first_message_that_does_not_fit() {
+        let outbox = Outbox::new(1_000);
+        assert_eq!(outbox.push_messages(&[300, 300, 600, 10].map(payload)), 2);
+        assert_eq!(outbox.fill().dropped, 2);
+        assert_eq!(runs(outbox.take().await.unwrap()), [Some(0), None, None, Some(4)]);
         assert_eq!(outbox.fill().bytes, 0);
     }
 

@@ -7,7 +7,6 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::gather::Gathered;
 use super::{Error, Kind, PubSub};
 
 /// How many subscriptions in the cluster a message has reached, or would reach.
@@ -27,18 +26,6 @@ impl Reach {
     }
 }
 
-impl From<Gathered<u64>> for Reach {
-    fn from(Gathered { sum, is_whole }: Gathered<u64>) -> Self {
-        Self { count: sum, is_whole }
-    }
-}
-
-impl From<Reach> for Gathered<u64> {
-    fn from(Reach { count, is_whole }: Reach) -> Self {
-        Self { sum: count, is_whole }
-    }
-}
-
 impl PubSub {
     /// Publishes as [`PubSub::publish`] does; the future tells whom it has reached, and whether these are all.
     ///
@@ -50,7 +37,7 @@ impl PubSub {
         channel: &[u8],
         payload: Bytes,
     ) -> Result<impl Future<Output = Reach> + Send + use<>, Error> {
-        Ok(self.hub().publish(kind, channel, payload, true)?.known())
+        Ok(self.hub().publish(kind, channel, payload, true)?.only())
     }
 
     /// Asks how many subscribers in the cluster listen to each of `channels` by its name, and whether these are all.

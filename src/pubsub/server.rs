@@ -23,7 +23,7 @@ const ANSWERS_MAX: u64 = 32 * 1024 * 1024;
 /// How long a stream may take until its hello is there.
 const HELLO_MAX: Duration = Duration::from_secs(3);
 /// How many frames are taken in under one lock.
-const BATCH_MAX: usize = 32;
+const BATCH_MAX: usize = 128;
 
 /// Why an incoming stream is not read any further.
 #[derive(Debug, thiserror::Error)]
@@ -239,7 +239,6 @@ impl Reader<'_> {
                 channel,
                 payload,
                 position: *position,
-                frame: None,
             })
             .collect();
         state.deliver_run(kind, &posts, reached);

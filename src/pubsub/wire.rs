@@ -48,7 +48,7 @@ pub(super) enum Frame {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Publication {
     pub(super) kind: Kind,
-    /// Not zero: the publisher wants to know how many subscriptions it reached.
+    /// Not zero: the publisher wants to know how many subscriptions it reached. Several messages may have the same.
     pub(super) count_id: u64,
     /// The log position of the last write of the publisher's node.
     pub(super) position: u64,
@@ -134,6 +134,7 @@ pub(super) enum Error {
 }
 
 /// Encodes a message and gives its frame.
+#[cfg(test)]
 pub(super) fn message(
     kind: Kind,
     count_id: u64,
@@ -141,21 +142,28 @@ pub(super) fn message(
     channel: &[u8],
     payload: &[u8],
 ) -> Bytes {
-    let mut frame = BytesMut::with_capacity(HEADER + channel.len() + payload.len());
-    frame.put_u8(MESSAGE);
-    frame.put_u8(if kind == Kind::Sharded { SHARDED } else { CHANNEL });
-    frame.put_u64(count_id);
-    frame.put_u64(position);
-    frame.put_u32(u32::try_from(channel.len()).unwrap_or(u32::MAX));
-    frame.put_slice(channel);
-    frame.put_slice(payload);
-    frame.freeze()
+    messages(kind, count_id, channel, [(position, payload)].into_iter()).remove(0)
 }
 
-/// Gives the channel, of `length` bytes, and the payload of a frame that [`message`] made, sharing its memory.
-pub(super) fn parts_of(frame: &Bytes, length: usize) -> (Bytes, Bytes) {
-    let start = HEADER + length;
-    (frame.slice(HEADER..start), frame.slice(start..))
+/// Encodes messages to one channel, each a position and a payload. Their frames share one piece of memory.
+pub(super) fn messages<'a>(
+    kind: Kind,
+    count_id: u64,
+    channel: &[u8],
+    run: impl Iterator<Item = (u64, &'a [u8])> + Clone,
+) -> Vec<Bytes> {
+    let sizes = run.clone().map(|(_, payload)| HEADER + channel.len() + payload.len());
+    let mut all = Vec::with_capacity(sizes.clone().sum());
+    for (position, payload) in run {
+        all.extend([MESSAGE, if kind == Kind::Sharded { SHARDED } else { CHANNEL }]);
+        all.extend(count_id.to_be_bytes());
+        all.extend(position.to_be_bytes());
+        all.extend(u32::try_from(channel.len()).unwrap_or(u32::MAX).to_be_bytes());
+        all.extend_from_slice(channel);
+        all.extend_from_slice(payload);
+    }
+    let mut all = Bytes::from(all);
+    sizes.map(|size| all.split_to(size)).collect()
 }
 
 /// Encodes anything else.

@@ -111,8 +111,6 @@ pub(super) const RINGS: &[(&str, &[&str])] = &[
             "mod.rs",
             "outbox.rs",
             "patterns.rs",
-            "publish.rs",
-            "reach.rs",
             "requests/asking.rs",
             "requests/frame.rs",
             "requests/inbox.rs",

@@ -87,8 +87,8 @@ pub(super) trait Backend: Discovery + Send + Sync + 'static {
         timeout: Duration,
     ) -> Result<Bytes, RequestError>;
 
-    /// As [`Backend::publish`], for many; their errors stand in their places.
-    fn publish_all(&self, drafts: &[Draft]) -> Vec<Result<BoxFuture<'static, u64>, pubsub::Error>>;
+    /// As [`Backend::publish`], for many: the counts of each run, and an error for each message that is refused.
+    fn publish_all(&self, drafts: &[Draft]) -> Vec<Result<pubsub::Counts, pubsub::Error>>;
 
     /// Opens a subscriber with those limits.
     fn subscriber(&self, limits: QueueLimits) -> Subscriber;
@@ -167,9 +167,8 @@ impl Backend for Node {
         Ok(Box::pin(self.publish(kind, channel, payload)?))
     }
 
-    fn publish_all(&self, drafts: &[Draft]) -> Vec<Result<BoxFuture<'static, u64>, pubsub::Error>> {
-        let counts = self.publish_all(drafts);
-        counts.into_iter().map(|count| Ok(Box::pin(count?) as BoxFuture<'static, u64>)).collect()
+    fn publish_all(&self, drafts: &[Draft]) -> Vec<Result<pubsub::Counts, pubsub::Error>> {
+        self.pubsub().publish_runs(drafts)
     }
 
     async fn request(

@@ -5,7 +5,7 @@
 
 use crate::bridge::Verbatim;
 use crate::command::{Operation, Request};
-use crate::pubsub::Draft;
+use crate::pubsub::{self, Counts, Draft};
 
 /// What waits to be executed and answered.
 #[derive(Default)]
@@ -84,6 +84,29 @@ pub(super) enum Answer {
     Queued,
     /// How many received the next one of what is published.
     Published,
+}
+
+/// What the messages of a batch came to, in their order.
+pub(super) struct Published {
+    runs: std::vec::IntoIter<Result<Counts, pubsub::Error>>,
+    known: std::vec::IntoIter<u64>,
+}
+
+impl Published {
+    pub(super) fn new(runs: Vec<Result<Counts, pubsub::Error>>) -> Self {
+        Self { runs: runs.into_iter(), known: Vec::new().into_iter() }
+    }
+
+    /// Waits until it is known how many received the next message.
+    pub(super) async fn next(&mut self) -> Result<u64, pubsub::Error> {
+        loop {
+            if let Some(count) = self.known.next() {
+                return Ok(count);
+            }
+            let run = self.runs.next().unwrap_or(Err(pubsub::Error::Closed))?;
+            self.known = run.each().await.into_iter();
+        }
+    }
 }
 
 impl CommandBatch {

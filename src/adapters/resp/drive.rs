@@ -18,7 +18,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 
 use super::admit::{Route, parse};
-use super::batch::{Answer, CommandBatch, Gathering, Slot};
+use super::batch::{Answer, CommandBatch, Gathering, Published, Slot};
 use super::commands::{Row, Run};
 use super::connection::{Connection, Silence};
 use super::handed::Handed;
@@ -179,7 +179,9 @@ impl Driver {
             }
         };
         self.last_command = route.name();
-        self.await_pause(route).await?;
+        if self.connection.shared.pause.holds(true).is_some() {
+            Box::pin(self.await_pause(route)).await?;
+        }
         self.show(route, &words);
         let connection = &mut self.connection;
         let is_queued = connection.queues(route);
@@ -208,7 +210,7 @@ impl Driver {
                 self.queue(Queued::Door(row, words), bytes, is_silent).await
             }
             Route::Door(Row { run: Run::Publish(kind), .. }) => {
-                self.publish(*kind, &words, is_silent).await
+                self.publish(*kind, words, is_silent).await
             }
             Route::Door(Row { run: Run::Request, .. }) => self.ask(&words, is_silent).await,
             Route::Door(row) => {
@@ -261,14 +263,20 @@ impl Driver {
         Ok(())
     }
 
-    async fn publish(&mut self, kind: Kind, words: &[Bytes], is_silent: bool) -> Result<(), End> {
+    async fn publish(
+        &mut self,
+        kind: Kind,
+        mut words: Vec<Bytes>,
+        is_silent: bool,
+    ) -> Result<(), End> {
         // Whoever gets the message must see what was written before it.
         if !self.batch.requests.is_empty() {
             self.flush().await?;
         }
         self.await_sync().await?;
-        let [_, channel, payload, ..] = words else { return Ok(()) };
-        let draft = Draft { kind, channel: channel.clone(), payload: payload.clone() };
+        let [_, channel, payload, ..] = &mut words[..] else { return Ok(()) };
+        let draft =
+            Draft { kind, channel: std::mem::take(channel), payload: std::mem::take(payload) };
         self.batch.push_draft(draft, is_silent);
         self.flush_if_full().await
     }
@@ -320,6 +328,15 @@ impl Driver {
         Ok(())
     }
 
+    async fn publish_all(&mut self, drafts: Vec<Draft>) -> Published {
+        let mut runs = Vec::new();
+        for some in drafts.chunks((DELIVERIES / self.reach).max(1)) {
+            runs.extend(self.connection.shared.backend.publish_all(some));
+            self.connection.turn.spend(some.len().saturating_mul(self.reach) / 16).await;
+        }
+        Published::new(runs)
+    }
+
     /// Executes what waits, and writes its replies.
     pub(super) async fn flush(&mut self) -> Result<(), End> {
         if self.batch.is_empty() {
@@ -329,13 +346,7 @@ impl Driver {
         let CommandBatch { drafts, requests, verbatim, slots, .. } =
             std::mem::take(&mut self.batch);
         let backend = Arc::clone(&self.connection.shared.backend);
-        let mut counts = Vec::with_capacity(drafts.len());
-        for some in drafts.chunks((DELIVERIES / self.reach).max(1)) {
-            counts.extend(backend.publish_all(some));
-            self.connection.turn.spend(some.len().saturating_mul(self.reach) / 16).await;
-        }
-        drop(drafts);
-        let mut counts = counts.into_iter();
+        let mut counts = self.publish_all(drafts).await;
         let (mut replies, mut of_redis) = (Vec::new().into_iter(), Vec::new().into_iter());
         if !requests.is_empty() {
             let (began, more) = (Instant::now(), requests.len().saturating_sub(1));
@@ -358,12 +369,12 @@ impl Driver {
                     let reply = replies.next().unwrap_or(Err(node::Error::Stopped));
                     size = size.saturating_add(self.write_reply(reply, is_silent).await);
                 }
-                Answer::Published => match counts.next().unwrap_or(Err(ListenError::Closed)) {
+                Answer::Published => match counts.next().await {
                     Ok(count) => {
-                        let count = count.await;
                         self.reach = usize::try_from(count).unwrap_or(usize::MAX).max(1);
-                        let count = Reply::Integer(i64::try_from(count).unwrap_or(i64::MAX));
-                        self.write_reply(Ok(count), is_silent).await;
+                        if !is_silent {
+                            self.connection.reply().integer(count.try_into().unwrap_or(i64::MAX));
+                        }
                     }
                     Err(error) if !is_silent => self.connection.error(&format!("ERR {error}")),
                     Err(_) => {}

@@ -97,7 +97,7 @@ impl Hub {
         let position = self.positions.written();
         state.traffic.unreliable += 1;
         let targets = state.targets(kind, channel);
-        let post = Post { channel, payload: &payload, position, frame: None };
+        let post = Post { channel, payload: &payload, position };
         let reached = state.deliver(kind, post);
         drop(state);
         let Some(links) = &self.links else { return Ok(reached) };
@@ -160,7 +160,7 @@ impl State {
         };
         if lane.track.passes(&message) {
             let wire::Unreliable { kind, channel, payload, position, .. } = message;
-            let post = Post { channel: &channel, payload: &payload, position, frame: None };
+            let post = Post { channel: &channel, payload: &payload, position };
             if self.deliver(kind, post) == 0 {
                 let mut names = Vec::new();
                 self.unwanted(remote.id, kind, &channel, &mut names);

@@ -89,7 +89,7 @@ async fn channel_used_once_costs_its_subscriber_no_word() {
         let name = format!("reply:{number}");
         let subscription = subscriber.subscribe(Kind::Channel, name.as_bytes()).unwrap();
         // In effect at once: nothing is awaited that is not there.
-        assert_eq!(futures_util::FutureExt::now_or_never(subscription.in_effect()), Some(true));
+        assert_eq!(subscription.in_effect().now_or_never(), Some(true));
     }
     assert_eq!(network.trace().sent, before);
     assert_eq!(report(&nodes[0], 2).grafts, 0);
@@ -169,7 +169,7 @@ async fn who_subscribes_while_the_link_is_broken_is_told_at_once_and_when_it_is_
     until("the end", || nodes[0].hub().state().ways_back.is_empty()).await;
     let subscriber = nodes[0].subscriber();
     let subscription = subscriber.subscribe(Kind::Channel, b"busy").unwrap();
-    assert_eq!(futures_util::FutureExt::now_or_never(subscription.in_effect()), Some(true));
+    assert_eq!(subscription.in_effect().now_or_never(), Some(true));
     assert_eq!(told(&subscriber).await, link(2, None));
     let fresh = nodes[0].subscriber();
     listen(&fresh, Kind::Channel, "fresh");

@@ -182,9 +182,8 @@ impl Backend for FakeNode {
         Ok(Box::pin(self.pubsub.publish(kind, channel, payload, true)?))
     }
 
-    fn publish_all(&self, drafts: &[Draft]) -> Vec<Result<BoxFuture<'static, u64>, pubsub::Error>> {
-        let counts = self.pubsub.publish_all(drafts, true);
-        counts.into_iter().map(|count| Ok(Box::pin(count?) as BoxFuture<'static, u64>)).collect()
+    fn publish_all(&self, drafts: &[Draft]) -> Vec<Result<pubsub::Counts, pubsub::Error>> {
+        self.pubsub.publish_runs(drafts)
     }
 
     async fn request(

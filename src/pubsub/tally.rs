@@ -1,0 +1,45 @@
+//! How many subscriptions each message of a run has reached so far. Pure.
+//!
+//! Owns the sums. The messages of a run share one id, and a peer answers them in their order. Invariant: a peer adds to each
+//! message once at most.
+
+use std::ops::Range;
+
+use crate::ids::NodeId;
+
+/// The sums of one run, and what each peer has still to answer.
+#[derive(Debug)]
+pub(super) struct Tally {
+    pub(super) sums: Vec<u64>,
+    /// The places in `sums`, in the order of the peers' ids.
+    pub(super) open: Vec<(NodeId, Range<usize>)>,
+}
+
+impl Tally {
+    /// Adds a peer's next answers. Tells whether it has answered everything.
+    pub(super) fn add(&mut self, peer: NodeId, counts: impl Iterator<Item = u64>) -> bool {
+        let found = self.open.binary_search_by_key(&peer, |(id, _)| *id);
+        let Some((_, open)) = found.ok().and_then(|at| self.open.get_mut(at)) else { return true };
+        for (count, place) in counts.zip(&mut *open) {
+            if let Some(sum) = self.sums.get_mut(place) {
+                *sum = sum.saturating_add(count);
+            }
+        }
+        open.start == open.end
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_peer_answers_in_pieces_and_only_what_it_was_sent() {
+        let [one, other] = [1, 2].map(NodeId::from_random);
+        let mut tally = Tally { sums: vec![1; 3], open: vec![(one, 0..3), (other, 0..1)] };
+        assert!(!tally.add(one, [10, 20].into_iter()));
+        assert!(tally.add(other, [100, 200].into_iter()));
+        assert!(tally.add(one, [u64::MAX, 40].into_iter()));
+        assert_eq!(tally.sums, [111, 21, u64::MAX]);
+    }
+}
