@@ -321,7 +321,9 @@ impl Decoder {
         too_long: ProtocolError,
     ) -> Result<Option<usize>, ProtocolError> {
         let unseen = buffer.get(self.scanned..).unwrap_or_default();
-        let found = memchr::memchr(b'\r', unseen).map(|at| self.scanned.saturating_add(at));
+        // Headers are too short for a search by vectors to pay.
+        let found =
+            unseen.iter().position(|byte| *byte == b'\r').map(|at| self.scanned.saturating_add(at));
         if found.unwrap_or(buffer.len()) > self.limits.inline_max {
             return Err(too_long);
         }

@@ -46,7 +46,7 @@ impl<'a> Encoder<'a> {
 
     /// Writes `+OK`.
     pub fn ok(&mut self) {
-        self.out.put_slice(b"+OK\r\n");
+        self.out.extend_from_slice(b"+OK\r\n");
     }
 
     /// Writes a short text such as `+QUEUED`.
@@ -68,8 +68,8 @@ impl<'a> Encoder<'a> {
     pub fn bulk(&mut self, bytes: &[u8]) {
         self.out.reserve(bytes.len().saturating_add(HEADER_MAX));
         self.length(b'$', bytes.len());
-        self.out.put_slice(bytes);
-        self.out.put_slice(b"\r\n");
+        self.out.extend_from_slice(bytes);
+        self.out.extend_from_slice(b"\r\n");
     }
 
     /// Writes what stands before a string of `length` bytes, which are written apart; [`Encoder::bulk_end`] follows them.
@@ -79,22 +79,22 @@ impl<'a> Encoder<'a> {
 
     /// Writes what stands behind a string of bytes.
     pub fn bulk_end(&mut self) {
-        self.out.put_slice(b"\r\n");
+        self.out.extend_from_slice(b"\r\n");
     }
 
     /// Writes that there is no value.
     pub fn nil(&mut self) {
         match self.version {
-            Version::Resp2 => self.out.put_slice(b"$-1\r\n"),
-            Version::Resp3 => self.out.put_slice(b"_\r\n"),
+            Version::Resp2 => self.out.extend_from_slice(b"$-1\r\n"),
+            Version::Resp3 => self.out.extend_from_slice(b"_\r\n"),
         }
     }
 
     /// Writes that there is no value where an array was due.
     pub fn nil_array(&mut self) {
         match self.version {
-            Version::Resp2 => self.out.put_slice(b"*-1\r\n"),
-            Version::Resp3 => self.out.put_slice(b"_\r\n"),
+            Version::Resp2 => self.out.extend_from_slice(b"*-1\r\n"),
+            Version::Resp3 => self.out.extend_from_slice(b"_\r\n"),
         }
     }
 
@@ -134,8 +134,8 @@ impl<'a> Encoder<'a> {
     pub fn boolean(&mut self, value: bool) {
         match (self.version, value) {
             (Version::Resp2, value) => self.integer(i64::from(value)),
-            (Version::Resp3, true) => self.out.put_slice(b"#t\r\n"),
-            (Version::Resp3, false) => self.out.put_slice(b"#f\r\n"),
+            (Version::Resp3, true) => self.out.extend_from_slice(b"#t\r\n"),
+            (Version::Resp3, false) => self.out.extend_from_slice(b"#f\r\n"),
         }
     }
 
@@ -145,9 +145,9 @@ impl<'a> Encoder<'a> {
             Version::Resp2 => self.bulk(text),
             Version::Resp3 => {
                 self.length(b'=', text.len().saturating_add(4));
-                self.out.put_slice(b"txt:");
-                self.out.put_slice(text);
-                self.out.put_slice(b"\r\n");
+                self.out.extend_from_slice(b"txt:");
+                self.out.extend_from_slice(text);
+                self.out.extend_from_slice(b"\r\n");
             }
         }
     }
@@ -163,7 +163,18 @@ impl<'a> Encoder<'a> {
         self.header(mark, i64::try_from(length).unwrap_or(i64::MAX));
     }
 
+    /// Most numbers are small, and a line of a fixed length is written without a call.
     fn header(&mut self, mark: u8, number: i64) {
+        let Ok(small) = u8::try_from(number) else { return self.long_header(mark, number) };
+        let (a, b, c) = (b'0' | (small / 100), b'0' | (small / 10 % 10), b'0' | (small % 10));
+        match small {
+            0..10 => self.out.extend_from_slice(&[mark, c, b'\r', b'\n']),
+            10..100 => self.out.extend_from_slice(&[mark, b, c, b'\r', b'\n']),
+            100.. => self.out.extend_from_slice(&[mark, a, b, c, b'\r', b'\n']),
+        }
+    }
+
+    fn long_header(&mut self, mark: u8, number: i64) {
         let mut line = [0u8; HEADER_MAX];
         let mut at = HEADER_MAX;
         let mut put = |byte: u8| {
@@ -186,21 +197,21 @@ impl<'a> Encoder<'a> {
             put(b'-');
         }
         put(mark);
-        self.out.put_slice(line.get(at..).unwrap_or_default());
+        self.out.extend_from_slice(line.get(at..).unwrap_or_default());
     }
 
     fn line(&mut self, mark: u8, text: &[u8]) {
         self.out.reserve(text.len().saturating_add(3));
         self.out.put_u8(mark);
         if memchr::memchr2(b'\r', b'\n', text).is_none() {
-            self.out.put_slice(text);
+            self.out.extend_from_slice(text);
         } else {
             self.out.extend(text.iter().map(|byte| match byte {
                 b'\r' | b'\n' => b' ',
                 other => *other,
             }));
         }
-        self.out.put_slice(b"\r\n");
+        self.out.extend_from_slice(b"\r\n");
     }
 }
 

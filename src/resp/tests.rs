@@ -364,3 +364,12 @@ fn replies_that_nest_too_deep_or_lie_are_refused() {
     let described = "|1\r\n+ttl\r\n:5\r\n$1\r\nv\r\n".to_owned();
     assert_eq!(decode(described), Ok(Some(Value::Bulk(Bytes::from_static(b"v")))));
 }
+
+#[test]
+fn numbers_of_every_length_are_written_in_decimal() {
+    for number in (-300..=1_100).chain([i64::MIN, i64::MAX]) {
+        let mut out = BytesMut::new();
+        Encoder::new(&mut out, Version::Resp2).integer(number);
+        assert_eq!(out, format!(":{number}\r\n"));
+    }
+}
