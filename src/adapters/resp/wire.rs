@@ -118,7 +118,14 @@ impl Wire {
         self.input.reserve(self.read_next);
         // A buffer that has held a large value has more room than may be read at once.
         let room = self.input.capacity().saturating_sub(self.input.len()).min(READ_MAX);
-        match self.stream.try_read_buf(&mut (&mut self.input).limit(room)) {
+        let mut read = Err(ErrorKind::WouldBlock.into());
+        // A short read has emptied the socket. Telling the runtime so saves a read that finds nothing.
+        let _emptied = self.stream.try_io(Interest::READABLE, || {
+            read = self.stream.try_read_buf(&mut (&mut self.input).limit(room));
+            let is_short = read.as_ref().is_ok_and(|count| (1..room).contains(count));
+            if cfg!(unix) && is_short { Err(ErrorKind::WouldBlock.into()) } else { Ok(()) }
+        });
+        match read {
             Ok(0) => Err(End::Disconnected),
             Ok(count) => {
                 self.read_next = if count == room { READ_MAX } else { READ_MIN };
