@@ -21,6 +21,9 @@ use super::tls::{Tls, derive};
 use super::{Config, Error, Parts};
 use crate::time::{Moment, on_own_clock};
 
+/// The largest packet between processes of one machine. quinn sends ten in one system call, which takes less than 64 KiB.
+const LOOPBACK_PACKET_MAX: u16 = 6_400;
+
 /// Where datagrams come from and go to.
 pub enum Socket {
     /// A bound socket of this machine.
@@ -94,7 +97,15 @@ pub(super) fn build(
     let ids = keys.connection_ids;
     endpoint_config.cid_generator(move || Box::new(HashedConnectionIdGenerator::from_key(ids)));
     endpoint_config.rng_seed(Some(keys.rng_seed));
-    let transport = Arc::new(transport_config(config)?);
+    let mut transport = transport_config(config)?;
+    if advertised.ip().is_loopback() && matches!(parts.socket, Socket::Real(_)) {
+        let allowed = endpoint_config.max_udp_payload_size(LOOPBACK_PACKET_MAX);
+        allowed.map_err(|e| Error::fatal(format!("unusable size of packets: {e}")))?;
+        let mut discovery = quinn::MtuDiscoveryConfig::default();
+        discovery.upper_bound(LOOPBACK_PACKET_MAX);
+        transport.mtu_discovery_config(Some(discovery));
+    }
+    let transport = Arc::new(transport);
     let client = client_config(tls.client, Arc::clone(&transport))?;
     let server = server_config(config, tls.server, keys.tokens, transport)?;
     let handshakes = Handshakes { server: server.clone(), client };

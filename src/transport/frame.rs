@@ -152,7 +152,8 @@ fn gathered(frames: &mut Vec<Bytes>) -> Vec<Bytes> {
     let mut chunks = Vec::with_capacity(1);
     let mut pending = BytesMut::with_capacity(small);
     for frame in frames.drain(..) {
-        pending.put_u32(u32::try_from(frame.len()).expect("the limit of a class is below 1 GiB"));
+        let length = u32::try_from(frame.len()).expect("the limit of a class is below 1 GiB");
+        pending.extend_from_slice(&length.to_be_bytes());
         if frame.len() <= COPY_MAX {
             pending.put_slice(&frame);
         } else {
@@ -212,6 +213,7 @@ impl FrameReceiver {
             let mut pieces = [const { Bytes::new() }; PIECES];
             match self.stream.read_chunks(&mut pieces).await {
                 Ok(Some(count)) => {
+                    self.buffer.reserve(pieces.iter().take(count).map(Bytes::len).sum());
                     pieces.iter().take(count).for_each(|piece| self.buffer.put_slice(piece));
                 }
                 Ok(None) => self.is_over = true,
