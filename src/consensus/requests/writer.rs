@@ -59,11 +59,21 @@ pub(crate) struct Writer {
     way: Option<Way>,
     opening: Option<JoinHandle<()>>,
     retry: Duration,
+    /// Whether the last batch had several callers.
+    was_shared: bool,
 }
 
 impl Writer {
     pub(crate) const fn new(shared: Arc<Requests>, queue: mpsc::Receiver<Submission>) -> Self {
-        Self { shared, queue, held: VecDeque::new(), way: None, opening: None, retry: RETRY }
+        Self {
+            shared,
+            queue,
+            held: VecDeque::new(),
+            way: None,
+            opening: None,
+            retry: RETRY,
+            was_shared: false,
+        }
     }
 
     /// Runs until the node is dropped.
@@ -109,7 +119,23 @@ impl Writer {
                     self.look_after();
                 }
             }
+            self.gather().await;
             self.send();
+        }
+    }
+
+    /// Under load, lets all callers run that are ready, so that they share an entry. The runtime runs this task right after the first.
+    async fn gather(&mut self) {
+        let under_way = self.shared.state.pending.len();
+        let is_busy = under_way > 0 || self.was_shared;
+        let config = &self.shared.config;
+        if is_busy && !self.held.is_empty() && under_way < config.batches_in_flight_max {
+            tokio::task::yield_now().await;
+            while self.held.len() < config.queue_max
+                && let Ok(submission) = self.queue.try_recv()
+            {
+                self.held.push_back(submission);
+            }
         }
     }
 
@@ -206,6 +232,7 @@ impl Writer {
             && pending.len() < config.batches_in_flight_max
         {
             let batch = self.next_batch();
+            self.was_shared = batch.len() > 1;
             let outgoing = pending.add(batch);
             self.send_all(outgoing.into_iter().collect());
         }
