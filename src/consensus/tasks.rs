@@ -5,6 +5,8 @@
 
 use std::sync::Arc;
 
+use futures_util::FutureExt;
+use futures_util::future::BoxFuture;
 use openraft::async_runtime::watch::WatchReceiver;
 use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
@@ -35,8 +37,9 @@ struct Alarm {
 }
 
 impl Alarm {
-    async fn over(self, work: impl Future<Output = ()>) {
-        work.await;
+    /// Boxed, so that the runtime's code for a task is compiled once for all of them.
+    fn over(self, work: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
+        work.map(move |()| drop(self)).boxed()
     }
 }
 
