@@ -6,7 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
-use std::sync::OnceLock;
+use std::sync::{LazyLock, OnceLock};
 
 use super::Command;
 use super::arguments::{Arguments, parse_integer};
@@ -126,6 +126,10 @@ fn rows() -> &'static BTreeMap<&'static str, Row> {
     })
 }
 
+/// The same rows, for the search of each request.
+static BY_NAME: LazyLock<hashbrown::HashMap<&[u8], Row>> =
+    LazyLock::new(|| rows().iter().map(|(name, row)| (name.as_bytes(), *row)).collect());
+
 /// The longest name that is looked up; every name in the table is shorter.
 const NAME_MAX: usize = 40;
 
@@ -143,7 +147,7 @@ fn find_row(name: &[u8]) -> Option<Row> {
     let lower = lower.get_mut(..name.len())?;
     lower.copy_from_slice(name);
     lower.make_ascii_lowercase();
-    rows().get(std::str::from_utf8(lower).ok()?).copied()
+    BY_NAME.get(&*lower).copied()
 }
 
 /// Finds what a request means by its first words, and checks the number of words. A container such as `CONFIG` gives

@@ -17,7 +17,6 @@ mod settings;
 mod subscriber;
 mod transaction;
 
-use std::collections::BTreeMap;
 use std::sync::OnceLock;
 
 use bytes::Bytes;
@@ -102,8 +101,8 @@ const GROUPS: [&[Row]; 12] = [
     transaction::ROWS,
 ];
 
-fn rows() -> &'static BTreeMap<&'static str, &'static Row> {
-    static ROWS: OnceLock<BTreeMap<&'static str, &'static Row>> = OnceLock::new();
+fn rows() -> &'static hashbrown::HashMap<&'static str, &'static Row> {
+    static ROWS: OnceLock<hashbrown::HashMap<&'static str, &'static Row>> = OnceLock::new();
     ROWS.get_or_init(|| GROUPS.into_iter().flatten().map(|row| (row.name, row)).collect())
 }
 
