@@ -61,7 +61,14 @@ impl Dialect {
     pub fn publish(self, channel: &str, of: u64, wants_answer: bool, to: &mut Vec<u8>) {
         let payload = payload(of);
         match self {
-            Self::Resp => to.extend(encode(&[b"PUBLISH", channel.as_bytes(), &payload])),
+            Self::Resp => {
+                let length = channel.len();
+                let head =
+                    format!("*3\r\n$7\r\nPUBLISH\r\n${length}\r\n{channel}\r\n${PAYLOAD}\r\n");
+                to.extend_from_slice(head.as_bytes());
+                to.extend_from_slice(&payload);
+                to.extend_from_slice(b"\r\n");
+            }
             Self::Nats => {
                 to.extend_from_slice(format!("PUB {channel} {PAYLOAD}\r\n").as_bytes());
                 to.extend_from_slice(&payload);
