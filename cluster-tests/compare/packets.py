@@ -1,0 +1,44 @@
+"""Packets between three nodes for each request at the leader. Each wakes a process up, which is most of what a request costs.
+
+The kernel counts the UDP sends of the whole machine, so no other cluster may run. Of several attempts the best counts.
+"""
+from pathlib import Path
+
+from clients import Client, encode
+from servers import quorate
+
+SIZE = 2000
+ATTEMPTS = 5
+VALUE = "v" * 100
+# The command, how many are sent at once, and the most packets for each.
+CASES = [
+    (("SET", "key", VALUE), 1, 6.5),
+    (("GET", "key"), 1, 0.5),
+    (("PUBLISH", "news", VALUE), 1, 6),
+    (("SET", "key", VALUE), 16, 0.6),
+    (("PUBLISH", "news", VALUE), 16, 0.6),
+]
+
+
+def sent():
+    names, values = (line.split() for line in Path("/proc/net/snmp").read_text().splitlines() if line.startswith("Udp:"))
+    return int(values[names.index("OutDatagrams")])
+
+
+def measure(client, words, depth, size):
+    before, turns = sent(), max(size // depth, 1)
+    for _ in range(turns):
+        client.raw(encode(*words) * depth)
+    return (sent() - before) / (turns * depth)
+
+
+def run(size, _options):
+    with quorate(3) as nodes:
+        listeners, client = [Client(node.port) for node in nodes], Client(nodes.leader().port)
+        for listener in listeners:
+            listener("SUBSCRIBE", "news")
+        for words, depth, limit in CASES:
+            found = min(measure(client, words, depth, size) for _ in range(ATTEMPTS))
+            print(f"figure: {words[0]}, {depth} at once: {found:.2f} packets for each, limit {limit}")
+            if found > limit:
+                raise AssertionError(f"{words[0]} takes more than {limit} packets")
