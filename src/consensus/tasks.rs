@@ -12,7 +12,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::error::Error;
-use super::observers::{follow, relay};
+use super::observers::{follow, pulse, relay};
 use super::replica::engine::{Phase, disk_error};
 use super::replica::restart;
 use super::requests::index_queue::Waiting;
@@ -72,6 +72,7 @@ pub(super) fn start(
     tasks.spawn(alarm("sessions").over(sessions::run(Arc::clone(requests))));
     tasks.spawn(alarm("unix time").over(unix_time::run(Arc::clone(requests))));
     tasks.spawn(alarm("manager").over(manager::run(Arc::clone(voters))));
+    tasks.spawn(alarm("pulse").over(pulse::run(Arc::clone(observers))));
     tasks.spawn(alarm("relay").over(relay::run(Arc::clone(observers))));
     tasks.spawn(alarm("follow").over(follow::run(Arc::clone(observers))));
     tasks.spawn(alarm("session").over(sessions::keep_session(Arc::clone(requests))));

@@ -9,6 +9,7 @@ pub(super) mod follow;
 pub(super) mod followers;
 pub(super) mod intake;
 pub(super) mod lag;
+pub(super) mod pulse;
 pub(super) mod relay;
 pub(super) mod ring;
 pub(super) mod shared;

@@ -1,4 +1,4 @@
-//! How many datagrams a write costs, and how soon the followers know of it.
+//! How many datagrams and entries writes cost, and how soon the followers hear of their leader.
 
 use super::*;
 
@@ -27,4 +27,21 @@ async fn writes_in_a_row_tell_the_followers_what_is_committed_without_a_message_
         assert!(begun.elapsed() < Duration::from_millis(15), "{:?}", begun.elapsed());
         tokio::time::sleep(Duration::from_millis(1)).await;
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_cluster_keeps_its_leader_with_half_of_the_heartbeats() {
+    let network = MemoryNetwork::new(1);
+    let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
+    form(&nodes).await;
+    until("voters", || nodes.iter().all(|node| node.consensus.shared.voters().len() == 3)).await;
+    let follower = nodes.iter().map(|node| &node.consensus.shared).find(|node| !node.is_leader());
+    let follower = follower.unwrap();
+    let (vote, mut beats) = (follower.log.vote(), BTreeSet::new());
+    for _ in 0..1000 {
+        tokio::time::sleep(Duration::from_millis(10)).await;
+        beats.insert(follower.contact.led());
+    }
+    assert!((95..120).contains(&beats.len()), "{} heartbeats in 10 s", beats.len());
+    assert_eq!(follower.log.vote(), vote);
 }

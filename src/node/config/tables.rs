@@ -39,7 +39,7 @@ pub struct ClusterConfig {
     #[serde(with = "crate::time::duration_text")]
     pub voter_replace_after: Duration,
     /// How often the leader shows that it lives. Default 50 ms. Raised: fewer packets, a later notice of its death.
-    /// Lowered: more packets. At most half of `election_timeout_min`.
+    /// Lowered: more packets. At most half of `election_timeout_min`. While a majority answers each, they are up to twice as far apart.
     #[serde(with = "crate::time::duration_text")]
     pub heartbeat_interval: Duration,
     /// The least silence after which a voter stands for election. Default 200 ms. Raised: writes stop for longer when the leader

@@ -1,0 +1,51 @@
+//! Lets the engine's clock rest while a leader is heard.
+//!
+//! Owns the heartbeats of a calm cluster. openraft wakes up five times in each heartbeat interval to look at its timers, which would be
+//! most of what an idle node does. Invariant: its clock runs again after one missed beat, long before a follower may stand for election.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::shared::Observers;
+use crate::consensus::config::Timing;
+use crate::time::beat;
+
+/// The time between two heartbeats while a majority answers each.
+fn period(timing: &Timing) -> Duration {
+    timing.heartbeat.saturating_mul(2).min(timing.election_min / 2).max(timing.heartbeat)
+}
+
+/// Runs until the node is dropped.
+pub(crate) async fn run(shared: Arc<Observers>) {
+    let period = period(&shared.timing);
+    let mut beats = beat::every(period);
+    loop {
+        beats.tick().await;
+        let is_leader = shared.is_leader();
+        // An observer hears of beats late, and has no timer that could be due.
+        let is_missed = (is_leader || shared.votes()) && shared.freshness().0 > period * 3 / 2;
+        let raft = shared.raft();
+        raft.runtime_config().tick(is_missed || !shared.is_led());
+        if is_leader {
+            // A stopped engine is reported where it stops.
+            let _stopped = raft.trigger().heartbeat().await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn two_calm_beats_fit_into_the_shortest_election_timeout() {
+        let millis = Duration::from_millis;
+        for (heartbeat, election, calm) in
+            [(50, 200, 100), (50, 150, 75), (50, 100, 50), (5, 200, 10)]
+        {
+            let (heartbeat, election_min) = (millis(heartbeat), millis(election));
+            let timing = Timing { heartbeat, election_min, ..Timing::default() };
+            assert_eq!(period(&timing), millis(calm));
+        }
+    }
+}
