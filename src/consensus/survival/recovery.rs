@@ -49,6 +49,11 @@ async fn step(shared: &Arc<Survival>) {
     {
         return loss.halt(format!("the majority is dead; node {taker} forms the cluster anew"));
     }
+    // `deaths` hears of each end from the kernel. Until then the locks need no look.
+    if shared.is_led() && shared.dead.borrow().is_empty() && is_caught_up(shared) {
+        loss.silence(true, shared.timing.election_max);
+        return loss.rest();
+    }
     let mut view = shared.view().await;
     // Who leaves does not go on alone for its last moments.
     let is_patient = view.is_led || shared.leavers().contains(&shared.node);
@@ -93,6 +98,10 @@ async fn step(shared: &Arc<Survival>) {
             takeover::follow(shared, claim).await;
         }
     }
+}
+
+fn is_caught_up(shared: &Survival) -> bool {
+    shared.log.last_index() >= shared.upstream.furthest(shared.links.formation())
 }
 
 async fn collect(shared: &Survival, before: FormationId, nodes: &[NodeId]) {
