@@ -35,6 +35,10 @@ const CALM: Duration = Duration::from_millis(200);
 const RETRY: Duration = Duration::from_millis(1);
 /// How long an attempt to open a session may take.
 const OPEN_MAX: Duration = Duration::from_millis(500);
+/// Under load, a small batch waits so long for the end of those under way. Each entry costs as much as some dozen requests in it.
+const LINGER: Duration = Duration::from_millis(2);
+/// A batch of so many requests is not small.
+const ENOUGH: usize = 128;
 
 /// The open way to a leader. Ends by itself when the leader takes no more.
 #[derive(Debug)]
@@ -61,6 +65,8 @@ pub(crate) struct Writer {
     retry: Duration,
     /// Whether the last batch had several callers.
     was_shared: bool,
+    /// Until when the next batch waits for more callers.
+    linger_until: Option<Instant>,
 }
 
 impl Writer {
@@ -73,6 +79,7 @@ impl Writer {
             opening: None,
             retry: RETRY,
             was_shared: false,
+            linger_until: None,
         }
     }
 
@@ -112,6 +119,7 @@ impl Writer {
                     }
                     self.held.extend(incoming.drain(..));
                 }
+                () = until(self.linger_until) => {}
                 _ = tick(&mut ticks, &mut calm, is_calm) => {
                     if leaders.is_none() {
                         leaders = Some(shared.raft().server_metrics());
@@ -226,16 +234,36 @@ impl Writer {
         if pending.take_resend() {
             self.send_all(pending.all());
         }
+        let mut lingered = self.linger_until.take();
         while self.way.is_some()
             && !self.held.is_empty()
             && pending.session().is_some()
             && pending.len() < config.batches_in_flight_max
         {
+            let deadline = lingered.take();
+            if self.gains_by_waiting() {
+                let now = Instant::now();
+                self.linger_until = Some(deadline.unwrap_or(now + LINGER)).filter(|at| *at > now);
+                if self.linger_until.is_some() {
+                    return;
+                }
+            }
             let batch = self.next_batch();
             self.was_shared = batch.len() > 1;
             let outgoing = pending.add(batch);
             self.send_all(outgoing.into_iter().collect());
         }
+    }
+
+    /// Tells whether several callers are under way, and what is held would be a small batch.
+    fn gains_by_waiting(&self) -> bool {
+        let (under_way, config) = (self.shared.state.pending.len(), &self.shared.config);
+        let first = self.held.iter().take(ENOUGH);
+        let requests: usize = first.clone().map(|held| held.requests.len()).sum();
+        let bytes: u64 = first.map(|held| held.bytes as u64).sum();
+        let is_small = requests < ENOUGH.min(config.batch_requests_max)
+            && bytes < config.batch_bytes_max.as_u64() / 16;
+        is_small && (under_way > 1 || under_way == 1 && self.was_shared)
     }
 
     fn next_batch(&mut self) -> Vec<Submission> {
@@ -272,6 +300,13 @@ impl Writer {
                 Err(TrySendError::Full(_)) => return self.end_way(),
             }
         }
+    }
+}
+
+async fn until(deadline: Option<Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
     }
 }
 

@@ -45,3 +45,29 @@ async fn an_idle_cluster_keeps_its_leader_with_half_of_the_heartbeats() {
     assert!((95..120).contains(&beats.len()), "{} heartbeats in 10 s", beats.len());
     assert_eq!(follower.log.vote(), vote);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_batch_waits_for_more_callers_but_not_for_a_far_majority() {
+    let network = MemoryNetwork::new(1);
+    let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
+    form(&nodes).await;
+    until("voters", || nodes.iter().all(|node| node.consensus.shared.voters().len() == 3)).await;
+    let leader = nodes.iter().find(|node| node.consensus.shared.is_leader()).unwrap();
+    write(leader, "f", "v").await.unwrap();
+    let far = Link { delay: Duration::from_millis(30), ..Default::default() };
+    for node in &nodes {
+        network.set_link(leader.candidate.placement.address, node.candidate.placement.address, far);
+    }
+    let write_at = async |millis| {
+        tokio::time::sleep(Duration::from_millis(millis)).await;
+        write(leader, "f", "v").await.unwrap();
+    };
+    let log = &leader.consensus.shared.log;
+    let before = log.last_index();
+    let look = async {
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        log.last_index() - before
+    };
+    let (entries, ..) = tokio::join!(look, write_at(1), write_at(3), write_at(5), write_at(6));
+    assert_eq!(entries, 3, "two go at once, and two together");
+}
