@@ -70,7 +70,7 @@ pub struct Config {
     /// The most AppendEntries under way to one follower. Default 8. Unbounded pipelining was measured at half the
     /// throughput.
     pub appends_in_flight_max: usize,
-    /// A snapshot is taken when the log has grown to this size, or to half of it without a disk. Default 64MiB; a quarter of it is
+    /// A snapshot is taken when the log has grown to this size, or to a third of it without a disk. Default 64MiB; a quarter of it is
     /// kept for followers that lag. Counted as in memory, or as on the disk. Lower saves memory and costs more snapshots.
     pub snapshot_log_bytes: ByteSize,
     /// How long a snapshot may stand still on its way to a follower, not a byte of it going on. Default 10s.

@@ -7,11 +7,11 @@
 use super::shared::Observers;
 
 /// When the log has grown large, takes a snapshot, then forgets all of the log but the last quarter for followers that
-/// lag a little. A snapshot that stays in memory costs but a moment, and is taken when the log is half as large.
+/// lag a little. A snapshot that stays in memory costs but a moment, and is taken at a third of that size.
 pub(crate) async fn trim_log(shared: &Observers) {
     let most = usize::try_from(shared.config.snapshot_log_bytes.as_u64()).unwrap_or(usize::MAX);
     let size = shared.log.size().1;
-    if size <= if shared.log.is_durable() { most } else { most / 2 } {
+    if size <= if shared.log.is_durable() { most } else { most / 3 } {
         return;
     }
     let Some(mut purge_to) = shared.log.index_before_last(most / 4) else {
