@@ -14,6 +14,9 @@ const word = (value) => {
   return value === null || value === undefined ? "" : String(value);
 };
 
+/** The words of a command. `flat` is slow, and seldom needed. */
+const spread = (words) => (words.some(Array.isArray) ? words.flat() : words).map(word);
+
 class Handle {
   constructor(shared, hasBuffers = false) {
     this.shared = shared;
@@ -53,12 +56,15 @@ class Handle {
 
   /** Does a command; arrays among its words are spread. */
   command(words, manner = PATIENT) {
-    return this.shared.ask((call) => this.lane.command(call, words.flat().map(word), manner));
+    return this.shared.ask((call) => {
+      // Fake timers of a game's tests can hold `queueMicrotask` back, but no promise.
+      if (this.lane.command(call, spread(words), manner) === true) Promise.resolve().then(() => this.lane.endTurn());
+    });
   }
 
   /** Does several commands in one step; gives what each came to. */
   transaction(commands, manner = PATIENT) {
-    const words = commands.map((command) => command.flat().map(word));
+    const words = commands.map(spread);
     return this.shared.ask((call) => this.lane.transaction(call, words, manner));
   }
 

@@ -18,7 +18,7 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
-use crate::call::{Call, Limits, Manner};
+use crate::call::{Call, Class, Limits, Manner};
 use crate::lane::{self, Job, Stage};
 use crate::listen::{self, Asked, Ear};
 use crate::listing::Listing;
@@ -100,8 +100,9 @@ impl NativeNode {
         let (outbox, inbox) = mpsc::channel(lane::WAITING_MAX);
         let (port, stage) = (Arc::clone(&self.port), self.stage.clone());
         let ear = Ear { lane: number, as_buffers, port: Arc::clone(&port) };
-        started(runtime())?.spawn(lane::run(ear, stage, inbox));
-        Ok(NativeLane { outbox, port, limits: self.limits })
+        let writing = watch::Sender::new(false);
+        started(runtime())?.spawn(lane::run(ear, stage, inbox, writing.subscribe()));
+        Ok(NativeLane { outbox, writing, port, limits: self.limits })
     }
 
     /// Waits until the node is ready.
@@ -244,6 +245,7 @@ async fn start(config: quorate::Config, way: Way, stage: watch::Sender<Stage>, p
 #[napi]
 pub struct NativeLane {
     outbox: mpsc::Sender<Job>,
+    writing: watch::Sender<bool>,
     port: Arc<Port>,
     limits: Limits,
 }
@@ -256,11 +258,21 @@ impl std::fmt::Debug for NativeLane {
 
 #[napi]
 impl NativeLane {
-    /// Does a command, its name first.
+    /// Does a command, its name first. Gives true for the first write of a turn of JavaScript, which waits for `end_turn`.
     #[napi]
-    pub fn command(&self, call: u32, words: Vec<Word>, manner: u32) {
+    pub fn command(&self, call: u32, words: Vec<Word>, manner: u32) -> bool {
         let words: Vec<Bytes> = words.into_iter().map(bytes).collect();
-        self.ask(call, Call::command(words, self.limits, Manner(manner)));
+        let command = Call::command(words, self.limits, Manner(manner));
+        let is_first = command.class() == Class::Write
+            && self.writing.send_if_modified(|is_so| !std::mem::replace(is_so, true));
+        self.ask(call, command);
+        is_first
+    }
+
+    /// Lets the calls of this turn go, as one entry of the log.
+    #[napi]
+    pub fn end_turn(&self) {
+        self.writing.send_replace(false);
     }
 
     /// Does several commands in one step.

@@ -16,11 +16,11 @@ use quorate::presence::driver::ClusterDriver;
 use quorate::presence::{self, ClusterPresence, Running};
 use quorate::pubsub::Subscriber;
 use tokio::sync::{mpsc, watch};
-use tokio::time::{Instant, sleep, sleep_until};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::call::{self, Call, Class};
 use crate::listen::{self, Ear};
-use crate::port::Port;
+use crate::port::{Item, Port};
 use crate::value::{Failure, Value};
 
 /// The most calls of a lane that wait to be begun.
@@ -35,6 +35,8 @@ const APART_MAX: Duration = Duration::from_secs(1);
 /// How long a message waits for the writes before it: longer than a change of leader, shorter than anybody waits for a reply.
 /// Without a majority messages go on all the same.
 const MESSAGE_WAIT: Duration = Duration::from_secs(1);
+/// How long a write waits for the other calls of its turn of JavaScript, which may not end soon.
+const TURN_WAIT: Duration = Duration::from_millis(1);
 /// How long a call waits for its node to be ready.
 const READY_WAIT: Duration = Duration::from_secs(30);
 
@@ -60,7 +62,7 @@ pub(crate) struct Job {
 /// What was done together, with what each came to.
 struct Ended {
     class: Class,
-    all: Vec<Job>,
+    numbers: Vec<u32>,
     values: Vec<Value>,
 }
 
@@ -79,11 +81,13 @@ struct Lane {
     running: Running,
 }
 
-/// Runs a lane until nobody can call it any more and all that was asked has ended.
+/// Runs a lane until nobody can call it any more and all that was asked has ended. `writing` is true from a write to the end of
+/// its turn of JavaScript.
 pub(crate) async fn run(
     ear: Ear,
     mut stage: watch::Receiver<Stage>,
     mut inbox: mpsc::Receiver<Job>,
+    mut writing: watch::Receiver<bool>,
 ) {
     let mut held = VecDeque::new();
     let port = Arc::clone(&ear.port);
@@ -129,6 +133,7 @@ pub(crate) async fn run(
             job = inbox.recv(), if has_room => match job {
                 Some(job) => {
                     lane.held.push_back(job);
+                    let _late = timeout(TURN_WAIT, writing.wait_for(|is_so| !is_so)).await.is_err();
                     // All that has come meanwhile, so that it can go together.
                     while lane.held.len() < UNDER_WAY_MAX && let Ok(job) = inbox.try_recv() {
                         lane.held.push_back(job);
@@ -237,14 +242,16 @@ impl Lane {
     fn start(&mut self, class: Class, first: Job) {
         // What it has waited here it will not wait again.
         let waited = self.running.waited(first.since);
-        let (class, all, doing) = match self.at_once(&first.call, waited) {
+        let (class, numbers, doing) = match self.at_once(&first.call, waited) {
             Now::Done(value) => return self.port.answer(first.number, value),
-            Now::Doing(doing) => (class, vec![first], doing.map(|value| vec![value]).boxed()),
+            Now::Doing(doing) => {
+                (class, vec![first.number], doing.map(|value| vec![value]).boxed())
+            }
             Now::Together => {
                 let (class, all) = self.gather(class, first);
-                let calls = all.iter().map(|job| job.call.clone()).collect();
+                let (numbers, calls) = all.into_iter().map(|job| (job.number, job.call)).unzip();
                 let doing = call::together(self.node.clone(), self.presence.clone(), calls, waited);
-                (class, all, doing.boxed())
+                (class, numbers, doing.boxed())
             }
         };
         match class {
@@ -253,7 +260,7 @@ impl Lane {
             Class::Message | Class::Driver => self.messages += 1,
             Class::Free | Class::Flush => {}
         }
-        let ended = doing.map(move |values| Ended { class, all, values });
+        let ended = doing.map(move |values| Ended { class, numbers, values });
         self.under_way.push(ended.boxed());
     }
 
@@ -283,9 +290,11 @@ impl Lane {
 
     /// Does what is done at once, or tells how the rest is done.
     fn at_once(&self, call: &Call, waited: Duration) -> Now {
+        if call.together().is_some() {
+            return Now::Together;
+        }
         let node = self.node.clone();
         match call.clone() {
-            call if call.together().is_some() => Now::Together,
             Call::Command { command, manner, .. } => {
                 Now::Doing(call::command(node, command, manner, waited).boxed())
             }
@@ -312,16 +321,15 @@ impl Lane {
     }
 
     fn end(&mut self, ended: Ended) {
-        let Ended { class, all, values } = ended;
+        let Ended { class, numbers, values } = ended;
         match class {
             Class::Read => self.reads -= 1,
             Class::Write => self.writes -= 1,
             Class::Message | Class::Driver => self.messages -= 1,
             Class::Free | Class::Flush => {}
         }
-        for (job, value) in all.into_iter().zip(values) {
-            self.port.answer(job.number, value);
-        }
+        let answers = numbers.into_iter().zip(values);
+        self.port.put(answers.map(|(number, value)| Item::answer(number, value)));
     }
 }
 

@@ -43,6 +43,14 @@ pub(crate) struct Item {
     pub(crate) value: Value,
 }
 
+impl Item {
+    /// The end of a call.
+    pub(crate) const fn answer(call: u32, value: Value) -> Self {
+        let kind = if matches!(value, Value::Error(_)) { Kind::Failure } else { Kind::Answer };
+        Self { kind, to: call, value }
+    }
+}
+
 #[derive(Default)]
 struct Waiting {
     items: VecDeque<Item>,
@@ -81,9 +89,7 @@ impl Port {
 
     /// Puts the end of a call.
     pub(crate) fn answer(&self, call: u32, value: Value) {
-        let is_failure = matches!(value, Value::Error(_));
-        let kind = if is_failure { Kind::Failure } else { Kind::Answer };
-        self.put([Item { kind, to: call, value }]);
+        self.put([Item::answer(call, value)]);
     }
 
     /// Waits until there is room for what can wait.

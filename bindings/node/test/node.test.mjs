@@ -133,3 +133,11 @@ test("status and a second node", async () => {
   await other.leave();
   await assert.rejects(other.get("bytes"), { code: "STOPPED" });
 });
+
+test("a write takes effect while the turn that made it goes on", async () => {
+  const { handle } = node;
+  const written = node.set("turn", "1");
+  // Takes the answers without the event loop.
+  for (const end = Date.now() + 30_000; handle.shared.calls.size > 0; handle.shared.pump()) assert.ok(Date.now() < end);
+  assert.equal(await written, true);
+});
