@@ -1,15 +1,22 @@
-// The client of calls.py: `calls.mjs COUNT PORT` or `calls.mjs COUNT SEED SECRET_FILE URL`. Prints its figures as JSON.
+// The client of calls.py: `calls.mjs COUNT PLACE`, where PLACE is JSON. Prints its figures as JSON.
 import { equal } from "node:assert/strict";
 import { setTimeout } from "node:timers/promises";
 import Redis from "ioredis";
 
-const [count, place, secretFile, url] = process.argv.slice(2);
-const { Node } = await import(process.env.QUORATE_TEST_ADDON);
-const client = secretFile
-  ? await Node.start({ cluster: "quorate", listen: "127.0.0.1:0", seeds: place, secretFile })
-  : new Redis(Number(place), "127.0.0.1");
-while (url && (await (await fetch(`${url}/status`)).json()).voters.length < 3) await setTimeout(10);
+const [count, { side, port, seeds, secretFile }] = process.argv.slice(2).map((word) => JSON.parse(word));
+setTimeout(300_000).then(() => process.exit(1));
 
+async function embed() {
+  const { Node } = await import(process.env.QUORATE_TEST_ADDON);
+  const node = await Node.start({ cluster: "quorate", listen: "127.0.0.1:0", secretFile, ...(seeds ? { seeds } : { bootstrapExpect: 1 }) });
+  // The others join this one.
+  if (side === "leader") console.log((await node.status()).node.address);
+  while (side !== "alone" && (await node.status()).voters.length < 3) await setTimeout(10);
+  equal((await node.status()).raft.role === "leader", side !== "follower");
+  return node;
+}
+
+const client = port ? new Redis(port, "127.0.0.1") : await embed();
 const calls = {
   hset: (n) => client.hset("hash", `field${n}`, `value${n}`),
   hget: async (n) => equal(await client.hget("hash", `field${n}`), `value${n}`),

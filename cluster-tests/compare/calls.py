@@ -1,12 +1,14 @@
-"""hset and hget from Node.js: ioredis on redis-server, and an embedded node that is a follower among three."""
+"""hset and hget from Node.js: ioredis on redis-server, and an embedded node that is alone, or leads or follows among three."""
 import json
 import os
 import shutil
 import subprocess
+from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 
 from figures import compare
-from servers import QUORATE, Cluster, quorate, redis
+from servers import QUORATE, quorate, redis
 
 SIZE = 6400
 ROOT = Path(__file__).resolve().parents[2]
@@ -19,9 +21,23 @@ def run(size, options):
     addon = shutil.copy(Path(QUORATE).with_name("libquorate_node.so"), folder / "quorate_node.node")
     environment = os.environ | {"NAPI_RS_NATIVE_LIBRARY_PATH": addon, "QUORATE_TEST_ADDON": ROOT / "bindings/node/index.mjs"}
 
-    def measure(servers):
-        first = servers[0]
-        place = [first.address, servers.folder / "secret", first.url] if isinstance(servers, Cluster) else [str(first.port)]
-        return json.loads(subprocess.check_output(["node", folder / "calls.mjs", str(size), *place], env=environment, timeout=300))
+    @contextmanager
+    def side(name, start):
+        with start() as servers:
+            yield name, servers
 
-    compare({"redis-server": redis, "embedded follower": lambda: quorate(2)}, options.rounds, measure)
+    def measure(started):
+        name, servers = started
+        place = {"side": name, "secretFile": str(servers.folder / "secret")}
+        if servers:
+            place |= {"port": servers[0].port} if name == "redis-server" else {"seeds": servers[0].address}
+        words = ["node", folder / "calls.mjs", str(size), json.dumps(place)]
+        with subprocess.Popen(words, env=environment, stdout=subprocess.PIPE, text=True) as client:
+            if name == "leader":
+                seed = client.stdout.readline().strip()
+                for _ in range(2):
+                    servers.node("--seed", seed)
+            return json.loads(client.stdout.read())
+
+    starts = {"redis-server": redis, "alone": lambda: quorate(0), "leader": lambda: quorate(0), "follower": lambda: quorate(2)}
+    compare({name: partial(side, name, start) for name, start in starts.items()}, options.rounds, measure)

@@ -2,6 +2,8 @@
 
 The kernel counts the UDP sends of the whole machine, so no other cluster may run. Of several attempts the best counts.
 """
+import re
+import time
 from pathlib import Path
 
 from clients import Client, encode
@@ -9,6 +11,8 @@ from servers import quorate
 
 SIZE = 2000
 ATTEMPTS = 5
+# How often in a second an idle node may be woken up.
+WAKEUPS_MAX = 160
 VALUE = "v" * 100
 # The command, how many are sent at once, and the most packets for each.
 CASES = [
@@ -25,6 +29,17 @@ def sent():
     return int(values[names.index("OutDatagrams")])
 
 
+def wakeups(nodes):
+    threads = [thread for node in nodes for thread in Path(f"/proc/{node.pid}/task").glob("*/status")]
+    return sum(int(re.search(r"\nvoluntary_ctxt_switches:\s*(\d+)", thread.read_text())[1]) for thread in threads)
+
+
+def idle(nodes):
+    start, before = time.monotonic(), wakeups(nodes)
+    time.sleep(1)
+    return (wakeups(nodes) - before) / len(nodes) / (time.monotonic() - start)
+
+
 def measure(client, words, depth, size):
     before, turns = sent(), max(size // depth, 1)
     for _ in range(turns):
@@ -37,6 +52,10 @@ def run(size, _options):
         listeners, client = [Client(node.port) for node in nodes], Client(nodes.leader().port)
         for listener in listeners:
             listener("SUBSCRIBE", "news")
+        found = min(idle(nodes) for _ in range(ATTEMPTS))
+        print(f"figure: idle: {found:.0f} wake-ups a second for each node, limit {WAKEUPS_MAX}")
+        if found > WAKEUPS_MAX:
+            raise AssertionError(f"an idle node wakes up more than {WAKEUPS_MAX} times a second")
         for words, depth, limit in CASES:
             found = min(measure(client, words, depth, size) for _ in range(ATTEMPTS))
             print(f"figure: {words[0]}, {depth} at once: {found:.2f} packets for each, limit {limit}")
