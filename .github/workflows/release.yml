@@ -58,7 +58,7 @@ jobs:
         with: { node-version: 22 }
       - run: rustup toolchain install stable --profile minimal --target ${{ matrix.target }} && rustup default stable
       - run: npm install --no-audit --no-fund
-      - run: npx napi build --platform --release --no-js --dts .napi/native.d.ts --target ${{ matrix.target }}
+      - run: npx napi build --platform --profile dist --no-js --dts .napi/native.d.ts --target ${{ matrix.target }}
       - uses: actions/upload-artifact@v4
         with: { name: "release-addon-${{ matrix.target }}", path: "bindings/node/*.node" }
 

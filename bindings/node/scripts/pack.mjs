@@ -46,7 +46,7 @@ function packAddon(library) {
 rmSync(out, { recursive: true, force: true });
 mkdirSync(out);
 const given = process.argv.slice(2);
-const addons = (given.length > 0 ? given : [build("--release", "--package", "quorate-node")]).map(packAddon);
+const addons = (given.length > 0 ? given : [build("--profile", "dist", "--package", "quorate-node")]).map(packAddon);
 const folder = join(out, "quorate");
 for (const name of [...published.files, "README.md"]) cpSync(join(root, name), join(folder, name), { recursive: true });
 const optionalDependencies = Object.fromEntries(addons.map(([name]) => [name, published.version]));
