@@ -133,7 +133,7 @@ pub(crate) async fn run(
             job = inbox.recv(), if has_room => match job {
                 Some(job) => {
                     lane.held.push_back(job);
-                    let _late = timeout(TURN_WAIT, writing.wait_for(|is_so| !is_so)).await.is_err();
+                    end_of_turn(&mut writing).await;
                     // All that has come meanwhile, so that it can go together.
                     while lane.held.len() < UNDER_WAY_MAX && let Ok(job) = inbox.try_recv() {
                         lane.held.push_back(job);
@@ -146,6 +146,13 @@ pub(crate) async fn run(
         }
     }
     listening.abort();
+}
+
+/// Waits for the rest of a turn that writes. Only once for each turn, so that a long one does not fill the queue.
+async fn end_of_turn(writing: &mut watch::Receiver<bool>) {
+    if writing.has_changed().unwrap_or(false) {
+        let _late = timeout(TURN_WAIT, writing.wait_for(|is_so| !is_so)).await.is_err();
+    }
 }
 
 async fn until(deadline: Option<Instant>) {
