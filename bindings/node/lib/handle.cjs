@@ -14,8 +14,8 @@ const word = (value) => {
   return value === null || value === undefined ? "" : String(value);
 };
 
-/** The words of a command. `flat` is slow, and seldom needed. */
-const spread = (words) => (words.some(Array.isArray) ? words.flat() : words).map(word);
+/** The words of a command. `flat` is slow, and only arrays and holes need it. */
+const spread = (words) => (words.some(Array.isArray) || words.includes(undefined) ? words.flat() : words).map(word);
 
 class Handle {
   constructor(shared, hasBuffers = false) {

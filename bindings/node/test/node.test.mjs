@@ -141,3 +141,7 @@ test("a write takes effect while the turn that made it goes on", async () => {
   for (const end = Date.now() + 30_000; handle.shared.calls.size > 0; handle.shared.pump()) assert.ok(Date.now() < end);
   assert.equal(await written, true);
 });
+
+test("a hole among the words of a command is dropped", async () => {
+  assert.deepEqual(await node.transaction([["SET", , "hole", "1"], ["GET", "hole"]]), ["OK", "1"]);
+});
