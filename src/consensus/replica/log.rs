@@ -17,6 +17,7 @@ use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 
+use super::background_drop::BackgroundDrop;
 use super::raft::{LogEntry, LogId, Types, Vote};
 use super::witness::{self, Opened, Seen, Stand, Witness};
 use crate::codec;
@@ -58,6 +59,7 @@ struct Inner {
     footing: AtomicU64,
     disk: Option<LogWriter<LogEntry>>,
     stand: Stand,
+    background: BackgroundDrop,
 }
 
 /// The log and the vote. Cheap to clone; all clones are the same log.
@@ -108,9 +110,8 @@ impl LogStore {
         }
         Ok(Self(Arc::new(Inner {
             memory: Mutex::new(memory),
-            footing: AtomicU64::new(0),
             disk: Some(disk),
-            stand: Stand::default(),
+            ..Inner::default()
         })))
     }
 
@@ -293,7 +294,7 @@ impl LogStore {
             all.push(taken);
         }
         if bytes > FREED_AT_ONCE_MAX {
-            let _freed = tokio::task::spawn_blocking(move || drop(all));
+            self.0.background.put(all);
         }
     }
 
