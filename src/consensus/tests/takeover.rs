@@ -58,6 +58,22 @@ async fn of_two_that_are_cut_apart_one_goes_on_and_the_other_follows_with_what_i
 }
 
 #[tokio::test(start_paused = true)]
+async fn of_two_that_are_left_of_three_one_goes_on_without_the_other() {
+    for victim in 0..3 {
+        let world = World::new();
+        let mut nodes = world.nodes(3).await;
+        write(&nodes[victim], "f", "v").await.unwrap();
+        world.kill(&nodes.remove(victim));
+        tokio::time::sleep(nodes[0].consensus.shared.voting.replace_after).await;
+        let has_two = |node: &TestNode| node.consensus.shared.voters().len() == 2;
+        until("two voters", || nodes.iter().all(has_two)).await;
+        let (ahead, _) = part(&world, &nodes).await;
+        assert_eq!(write(ahead, "g", "v").await, Ok(vec![Reply::Integer(1)]));
+        assert_eq!(read(ahead, "f").await, bulk("v"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_short_silence_is_waited_for() {
     let world = World::new();
     let nodes = world.nodes(2).await;

@@ -112,10 +112,28 @@ fn view(
         leader: shared.node,
         configs: membership.get_joint_config().clone(),
         learners,
+        neighbours: neighbours(shared, membership, &nodes),
         nodes,
         target: shared.voting.target,
         replace_after: shared.voting.replace_after,
     })
+}
+
+/// See [`View::neighbours`]. The wait gives a restarted process the time to take the vote, and a calm cluster reads no file.
+fn neighbours(
+    shared: &Voters,
+    membership: &Membership,
+    nodes: &BTreeMap<NodeId, Standing>,
+) -> BTreeSet<NodeId> {
+    let is_overdue = |id: NodeId| {
+        id != shared.node
+            && nodes.get(&id).is_some_and(|node| node.silence > shared.voting.replace_after)
+    };
+    if shared.log.is_durable() || !membership.voter_ids().any(is_overdue) {
+        return BTreeSet::new();
+    }
+    let is_here = |id: &NodeId| *id == shared.node || shared.links.host.is_in_memory(*id);
+    membership.voter_ids().filter(is_here).collect()
 }
 
 /// Everybody in the group or with a session, and where.

@@ -36,8 +36,14 @@ fn without(view: &View, now: &Nodes, candidates: &Nodes, at_most: Life) -> Nodes
     let has_dead = now.iter().any(|id| view.life(*id) == Life::Dead);
     let is_leaving = now.iter().any(|id| view.is_leaving(*id));
     // A dead voter that nobody replaces still makes the others a majority of more: dropping it must gain something.
-    let is_gain = size == view.target || view.bears(&goal) > view.bears(now);
+    let is_gain =
+        size == view.target || view.bears(&goal) > view.bears(now) || is_pair(view, &goal);
     if goal.is_empty() || has_dead && !is_leaving && !is_gain { now.clone() } else { goal }
+}
+
+/// Tells whether these are two voters of which either can go on without the other; see `survival::takeover`.
+fn is_pair(view: &View, voters: &Nodes) -> bool {
+    voters.len() == 2 && *voters == view.neighbours
 }
 
 /// Makes a set of `size` from those that vote and those that could.

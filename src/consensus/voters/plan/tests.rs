@@ -35,6 +35,7 @@ fn calm(voters: &[u64], all: &[u64]) -> View {
         nodes: all.iter().map(|number| (id(*number), standing(number))).collect(),
         target: 3,
         replace_after: REPLACE_AFTER,
+        neighbours: Nodes::new(),
     }
 }
 
@@ -97,6 +98,20 @@ fn a_dead_voter_is_replaced_by_a_spare_and_kept_without_one() {
     let mut alone = calm(&[1, 2, 3], &[1, 2, 3]);
     silence(&mut alone, 3, 11);
     assert_eq!(plan(&alone).step, Step::Rest);
+}
+
+#[test]
+fn a_dead_voter_is_dropped_where_that_leaves_two_neighbours() {
+    for (neighbours, expected) in [
+        (&[1, 2][..], Step::Vote(ids(&[1, 2]))),
+        (&[1], Step::Rest),
+        (&[1, 3], Step::Rest),
+        (&[1, 2, 3], Step::Rest),
+    ] {
+        let mut view = View { neighbours: ids(neighbours), ..calm(&[1, 2, 3], &[1, 2, 3]) };
+        silence(&mut view, 3, 11);
+        assert_eq!(plan(&view).step, expected, "{neighbours:?}");
+    }
 }
 
 #[test]
@@ -322,6 +337,7 @@ impl World {
             nodes,
             target: self.target,
             replace_after: REPLACE_AFTER,
+            neighbours: Nodes::new(),
         }
     }
 

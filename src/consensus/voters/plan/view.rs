@@ -49,6 +49,8 @@ pub(crate) struct View {
     pub(crate) learners: Nodes,
     /// Everybody of whom anything is known, voters and learners included.
     pub(crate) nodes: BTreeMap<NodeId, Standing>,
+    /// The voters that live on this host and keep their data in memory. Empty until a voter has been silent for `replace_after`.
+    pub(crate) neighbours: Nodes,
     /// How many voters there shall be.
     pub(crate) target: usize,
     /// How long a voter may be silent until another takes its place.
