@@ -299,6 +299,10 @@ impl World {
     /// Gives a machine without a process an empty disk.
     pub(super) fn wipe(&mut self, number: usize) {
         self.hosts[number].wipe();
+        if !self.setup.is_one_machine {
+            // The lock files go too. Nothing proves the death of the old process, so only silence ends its session.
+            self.locks[number] = MemoryHost::default();
+        }
         self.seats[number].id = None;
         self.seats[number].is_suspect = false;
         self.note(format!("n{number} has an empty disk"));
