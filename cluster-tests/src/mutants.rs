@@ -95,17 +95,16 @@ pub fn run(line: &Line) -> Outcome {
     }
     let chosen = choose(&list, &line.only)?;
     let program = build(&line.sources, &copy)?;
-    // The copy itself must be sound: with nothing awake no seed may fail.
-    if let Some(caught) = hunt(&program, None, line, line.seeds_max.min(20))? {
-        return Err(Failure::new(format!(
-            "with no mutant awake seed {} fails: {}",
-            caught.seed, caught.finding
-        )));
-    }
     let mut escaped = Vec::new();
     let mut table = String::from("| mutant | seeds | caught by |\n|---|---:|---|\n");
     for mutant in chosen {
-        let caught = hunt(&program, Some(&mutant.name), line, line.seeds_max)?;
+        let caught = hunt(&program, &mutant.name, line)?;
+        // A finding counts only if it is the mutant's own.
+        if let Some(Caught { seed, .. }) = caught
+            && let Some(finding) = try_seed(&program, None, seed, line.seconds)?
+        {
+            return Err(Failure::new(format!("with no mutant awake seed {seed} fails: {finding}")));
+        }
         let (seeds, finding) = match &caught {
             Some(caught) => (caught.seeds.to_string(), caught.finding.as_str()),
             None => (format!("> {}", line.seeds_max), "ESCAPED"),
@@ -223,21 +222,16 @@ fn build(sources: &Path, copy: &Path) -> Outcome<PathBuf> {
 }
 
 /// Runs seeds until one fails; gives that one, and how many seeds there were up to it.
-fn hunt(
-    program: &Path,
-    awake: Option<&str>,
-    line: &Line,
-    seeds_max: u64,
-) -> Outcome<Option<Caught>> {
+fn hunt(program: &Path, mutant: &str, line: &Line) -> Outcome<Option<Caught>> {
     let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let search = || -> Outcome<Option<Caught>> {
         loop {
             let place = next.fetch_add(1, Ordering::SeqCst);
-            if place >= seeds_max || is_over.load(Ordering::SeqCst) {
+            if place >= line.seeds_max || is_over.load(Ordering::SeqCst) {
                 return Ok(None);
             }
             let seed = line.from + place;
-            if let Some(finding) = try_seed(program, awake, seed, line.seconds)? {
+            if let Some(finding) = try_seed(program, Some(mutant), seed, line.seconds)? {
                 is_over.store(true, Ordering::SeqCst);
                 return Ok(Some(Caught { seeds: place + 1, seed, finding }));
             }
