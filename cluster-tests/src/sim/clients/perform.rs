@@ -12,6 +12,7 @@ use quorate::node::Error;
 use quorate::pubsub::Kind;
 use tokio::time::timeout;
 
+use crate::errors::{Effect, effect};
 use crate::history::{Answer, Call, Outcome};
 
 /// Performs `call` on `key`, and waits for at most `patience`.
@@ -189,11 +190,10 @@ fn outcome(call: &Call, reply: Result<Reply, Error>) -> Outcome {
 }
 
 fn of_error(error: &Error) -> Outcome {
-    match error {
-        Error::TryAgain | Error::ClusterDown { .. } | Error::TooLarge { .. } => {
-            Outcome::Failed(error.to_string())
-        }
-        Error::Unknown | Error::Stopped => Outcome::Unknown(error.to_string()),
+    let text = error.to_string();
+    match effect(&text) {
+        Effect::None => Outcome::Failed(text),
+        Effect::Unknown | Effect::Unexpected => Outcome::Unknown(text),
     }
 }
 
