@@ -101,32 +101,35 @@ impl Limits {
 
     /// Makes a command of words, its name first, as the Redis door does.
     pub(crate) fn parse(self, words: &[Bytes]) -> Parsed {
-        let longest = words.iter().map(Bytes::len).max().unwrap_or_default();
-        if longest > self.key {
-            let keys = table::keys_of(words);
-            let key = keys.iter().map(Bytes::len).find(|size| *size > self.key);
-            let over = |what, size, limit, name| {
-                let text = format!(
-                    "ERR {what} of {size} bytes exceeds the limit of {limit} bytes; raise cluster.{name} to allow it"
-                );
-                Err(command::Error::Text(text.into()))
-            };
-            if let Some(size) = key {
-                return over("key", size, self.key, "key_max");
-            }
-            if longest > self.value {
-                return over("argument", longest, self.value, "value_max");
-            }
-        }
+        self.check(words)?;
         Command::parse(words)
+    }
+
+    fn check(self, words: &[Bytes]) -> Result<(), command::Error> {
+        Command::check_keys(words, self.key)?;
+        let (size, limit) = (words.iter().map(Bytes::len).max().unwrap_or_default(), self.value);
+        if size <= limit {
+            return Ok(());
+        }
+        let text = format!(
+            "ERR argument of {size} bytes exceeds the limit of {limit} bytes; raise cluster.value_max to allow it"
+        );
+        Err(command::Error::Text(text.into()))
     }
 }
 
 impl Call {
     /// Makes a call of the words of a command, its name first.
     pub(crate) fn command(words: Vec<Bytes>, limits: Limits, manner: Manner) -> Self {
-        let command = limits.parse(&words);
         let size = words.iter().map(Bytes::len).sum();
+        // A presence parses the words itself, off the thread of JavaScript.
+        if manner.is_patient()
+            && limits.check(&words).is_ok()
+            && let Some(class) = Class::by_name(&words)
+        {
+            return Self::Presence { asked: Asked::one(words), class, size };
+        }
+        let command = limits.parse(&words);
         match command.as_ref().map(Class::of) {
             Ok(Class::Free) if manner.is_patient() => Self::Wait { words },
             Ok(class) if manner.is_patient() => {
@@ -176,6 +179,16 @@ impl Call {
 }
 
 impl Class {
+    /// None where the arguments decide, as with commands that may wait and with scripts.
+    fn by_name(words: &[Bytes]) -> Option<Self> {
+        let spec = table::resolve(words).ok().filter(|spec| !spec.has("blocking"))?;
+        if spec.has("write") {
+            Some(Self::Write)
+        } else {
+            spec.has("readonly").then_some(Self::Read)
+        }
+    }
+
     fn of(command: &Command) -> Self {
         match command {
             command if command.is_blocking() => Self::Free,
