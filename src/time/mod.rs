@@ -21,6 +21,14 @@ pub(crate) fn on_own_clock(since: Duration) -> Moment {
     UNIX_EPOCH + since
 }
 
+/// Waits until a deadline, and for ever without one.
+pub(crate) async fn until(deadline: Option<tokio::time::Instant>) {
+    match deadline {
+        Some(deadline) => tokio::time::sleep_until(deadline).await,
+        None => std::future::pending().await,
+    }
+}
+
 /// Milliseconds since the Unix epoch, or on a steady clock that began there.
 #[derive(
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,

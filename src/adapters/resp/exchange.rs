@@ -5,11 +5,10 @@
 
 use std::sync::Arc;
 
-use tokio::time::{Instant, sleep_until};
-
 use super::drive::{Driver, End, OUTPUT_HIGH};
 use super::handed::Handed;
 use super::monitor::Monitor;
+use crate::time::until;
 
 /// From how many unread bytes on a blocked client is not read from; its end is then noticed late.
 const BLOCKED_INPUT_MAX: usize = 1024 * 1024;
@@ -37,7 +36,7 @@ impl Driver {
                     ready?;
                 }
                 cut = self.connection.listening.cut() => return Err(cut.into()),
-                () = expired(self.wire.stall_deadline(timeout)) => return Err(End::Stalled(timeout)),
+                () = until(self.wire.stall_deadline(timeout)) => return Err(End::Stalled(timeout)),
             }
         }
     }
@@ -72,9 +71,9 @@ impl Driver {
                 self.connection.push_lines(&line);
                 return self.write().await;
             }
-            () = expired(confirm_deadline) => return self.confirm(),
-            () = expired(idle_deadline) => return Err(End::Idle(idle)),
-            () = expired(stall_deadline) => return Err(End::Stalled(stall)),
+            () = until(confirm_deadline) => return self.confirm(),
+            () = until(idle_deadline) => return Err(End::Idle(idle)),
+            () = until(stall_deadline) => return Err(End::Stalled(stall)),
         };
         let mut count = 0usize;
         if writes && ready.is_writable() {
@@ -96,13 +95,6 @@ impl Driver {
 async fn next_line(monitor: Option<&Monitor>) -> Arc<str> {
     match monitor {
         Some(monitor) => monitor.next().await,
-        None => std::future::pending().await,
-    }
-}
-
-async fn expired(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => sleep_until(deadline).await,
         None => std::future::pending().await,
     }
 }

@@ -23,7 +23,7 @@ use crate::consensus::replica::raft::ServerMetrics;
 use crate::consensus::replica::wire::{Answer, Call, Forwarded, Rejected};
 use crate::consensus::session::batch::{Outgoing, Submission};
 use crate::ids::{NodeId, Placement};
-use crate::time::beat;
+use crate::time::{beat, until};
 use crate::transport::{Class, Peer};
 
 /// How often deadlines are looked at and a missing session or way is sought.
@@ -300,13 +300,6 @@ impl Writer {
                 Err(TrySendError::Full(_)) => return self.end_way(),
             }
         }
-    }
-}
-
-async fn until(deadline: Option<Instant>) {
-    match deadline {
-        Some(deadline) => tokio::time::sleep_until(deadline).await,
-        None => std::future::pending().await,
     }
 }
 
