@@ -1,17 +1,14 @@
 //! How many datagrams and entries writes cost, and how soon the followers hear of their leader.
 
+use super::lease::{group, leads};
 use super::*;
 
 #[tokio::test(start_paused = true)]
 async fn writes_in_a_row_tell_the_followers_what_is_committed_without_a_message_of_its_own() {
     const WRITES: u64 = 500;
     let network = MemoryNetwork::new(1);
-    let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
-    form(&nodes).await;
-    let voters = |node: &TestNode| node.consensus.shared.voters().len();
-    until("voters", || nodes.iter().all(|node| voters(node) == 3)).await;
-    let is_leader = |node: &&TestNode| node.consensus.status().role == Role::Leader;
-    let leader = nodes.iter().find(is_leader).unwrap();
+    let nodes = group(&network).await;
+    let leader = nodes.iter().find(leads).unwrap();
     let sent = network.trace().sent;
     for number in 0..WRITES {
         let write = vec![hset(&number.to_string(), "v")];
@@ -32,9 +29,7 @@ async fn writes_in_a_row_tell_the_followers_what_is_committed_without_a_message_
 #[tokio::test(start_paused = true)]
 async fn an_idle_cluster_keeps_its_leader_with_half_of_the_heartbeats() {
     let network = MemoryNetwork::new(1);
-    let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
-    form(&nodes).await;
-    until("voters", || nodes.iter().all(|node| node.consensus.shared.voters().len() == 3)).await;
+    let nodes = group(&network).await;
     let follower = nodes.iter().map(|node| &node.consensus.shared).find(|node| !node.is_leader());
     let follower = follower.unwrap();
     let (vote, mut beats) = (follower.log.vote(), BTreeSet::new());
@@ -49,10 +44,8 @@ async fn an_idle_cluster_keeps_its_leader_with_half_of_the_heartbeats() {
 #[tokio::test(start_paused = true)]
 async fn a_batch_waits_for_more_callers_but_not_for_a_far_majority() {
     let network = MemoryNetwork::new(1);
-    let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
-    form(&nodes).await;
-    until("voters", || nodes.iter().all(|node| node.consensus.shared.voters().len() == 3)).await;
-    let leader = nodes.iter().find(|node| node.consensus.shared.is_leader()).unwrap();
+    let nodes = group(&network).await;
+    let leader = nodes.iter().find(leads).unwrap();
     write(leader, "f", "v").await.unwrap();
     let far = Link { delay: Duration::from_millis(30), ..Default::default() };
     for node in &nodes {

@@ -5,7 +5,7 @@ use openraft::raft::VoteRequest;
 use super::*;
 use crate::consensus::replica::wire::Call;
 
-async fn group(network: &MemoryNetwork) -> Vec<TestNode> {
+pub(super) async fn group(network: &MemoryNetwork) -> Vec<TestNode> {
     let mut nodes = Vec::new();
     for number in 1..=3 {
         nodes.push(node(network, number).await);
@@ -16,7 +16,7 @@ async fn group(network: &MemoryNetwork) -> Vec<TestNode> {
     nodes
 }
 
-fn leads(node: &&TestNode) -> bool {
+pub(super) fn leads(node: &&TestNode) -> bool {
     node.consensus.status().role == Role::Leader
 }
 
