@@ -145,3 +145,17 @@ test("a write takes effect while the turn that made it goes on", async () => {
 test("a hole among the words of a command is dropped", async () => {
   assert.deepEqual(await node.transaction([["SET", , "hole", "1"], ["GET", "hole"]]), ["OK", "1"]);
 });
+
+test("a wrong command of a presence fails alone, and a long key or value names its limit", async () => {
+  const presence = new esm.ClusterPresence({ alone: true });
+  const calls = [
+    presence.set("among", "1"),
+    assert.rejects(presence.handle.command(["SET", "among", "2", "NONSENSE"]), { code: "ERR", message: /syntax error/ }),
+    assert.rejects(presence.handle.command(["GET"]), { code: "ERR", message: /wrong number of arguments/ }),
+    assert.rejects(presence.get("k".repeat(65_537)), /key of 65537 bytes .* cluster\.key_max/),
+    assert.rejects(presence.set("among", "v".repeat(2 ** 24 + 1)), /cluster\.value_max/),
+    presence.get("among"),
+  ];
+  assert.equal((await Promise.all(calls)).at(-1), "1");
+  await presence.handle.leave();
+});
