@@ -153,7 +153,7 @@ test("a wrong command of a presence fails alone, and a long key or value names i
     assert.rejects(presence.handle.command(["SET", "among", "2", "NONSENSE"]), { code: "ERR", message: /syntax error/ }),
     assert.rejects(presence.handle.command(["GET"]), { code: "ERR", message: /wrong number of arguments/ }),
     assert.rejects(presence.get("k".repeat(65_537)), /key of 65537 bytes .* cluster\.key_max/),
-    assert.rejects(presence.set("among", "v".repeat(2 ** 24 + 1)), /cluster\.value_max/),
+    assert.rejects(presence.hset("hash", "field", "v".repeat(2 ** 24 + 1)), /cluster\.value_max/),
     presence.get("among"),
   ];
   assert.equal((await Promise.all(calls)).at(-1), "1");
