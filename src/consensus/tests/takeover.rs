@@ -64,7 +64,6 @@ async fn of_two_that_are_left_of_three_one_goes_on_without_the_other() {
         let mut nodes = world.nodes(3).await;
         write(&nodes[victim], "f", "v").await.unwrap();
         world.kill(&nodes.remove(victim));
-        tokio::time::sleep(nodes[0].consensus.shared.voting.replace_after).await;
         let has_two = |node: &TestNode| node.consensus.shared.voters().len() == 2;
         until("two voters", || nodes.iter().all(has_two)).await;
         let (ahead, _) = part(&world, &nodes).await;
