@@ -109,19 +109,28 @@ pub(super) fn build(
     let client = client_config(tls.client, Arc::clone(&transport))?;
     let server = server_config(config, tls.server, keys.tokens, transport)?;
     let handshakes = Handshakes { server: server.clone(), client };
-    let runtime = Arc::new(TokioRuntime);
-    let endpoint = match parts.socket {
+    let socket = match parts.socket {
         Socket::Real(socket) => {
             size_buffers(&socket, config.socket_buffer);
-            Endpoint::new(endpoint_config, Some(server), socket, runtime)
+            watched(socket)
         }
-        Socket::Simulated(socket) => {
-            Endpoint::new_with_abstract_socket(endpoint_config, Some(server), socket, runtime)
-        }
+        Socket::Simulated(socket) => Ok(socket),
     };
+    let endpoint = socket.and_then(|socket| {
+        let runtime = Arc::new(TokioRuntime);
+        Endpoint::new_with_abstract_socket(endpoint_config, Some(server), socket, runtime)
+    });
     let endpoint =
         endpoint.map_err(|e| Error::fatal_io(format!("cannot use the socket {local}"), e))?;
     Ok((endpoint, advertised, handshakes))
+}
+
+/// Has the runtime watch a real socket.
+fn watched(socket: UdpSocket) -> std::io::Result<Arc<dyn AsyncUdpSocket>> {
+    #[cfg(target_os = "linux")]
+    return Ok(Arc::new(super::socket::QuietSocket::new(socket)?));
+    #[cfg(not(target_os = "linux"))]
+    quinn::Runtime::wrap_udp_socket(&TokioRuntime, socket)
 }
 
 /// The keys that are not TLS's.

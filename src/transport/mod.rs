@@ -32,6 +32,8 @@ mod peer;
 #[cfg(feature = "redis")]
 pub(crate) mod provider;
 mod renewal;
+#[cfg(target_os = "linux")]
+mod socket;
 mod standstill;
 mod stream;
 #[cfg(test)]

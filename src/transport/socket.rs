@@ -1,0 +1,185 @@
+//! The real UDP socket as QUIC uses it on Linux, with two system calls fewer for each exchange than quinn's own.
+//!
+//! Owns when the socket is looked at. quinn's own listens for room to send all the time, so each packet that leaves wakes the thread
+//! up once more; and it reads until the kernel says that nothing is left. Does not make or read packets. Invariant: no datagram
+//! waits unnoticed, since each one that arrives is an event of its own.
+
+use std::fmt;
+use std::io::{self, IoSliceMut};
+use std::net::{SocketAddr, UdpSocket};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use futures_util::FutureExt;
+use quinn::udp::{BATCH_SIZE, RecvMeta, Transmit, UdpSocketState};
+use quinn::{AsyncUdpSocket, UdpPoller};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
+
+/// How long a sender pauses that cannot listen for room, because the process has no file descriptor left.
+const PAUSE: Duration = Duration::from_millis(1);
+
+/// A socket that is watched for arrivals alone.
+#[derive(Debug)]
+pub(super) struct QuietSocket {
+    socket: AsyncFd<UdpSocket>,
+    state: UdpSocketState,
+    /// Whether a packet has found no room, and nobody has seen room since.
+    is_full: AtomicBool,
+}
+
+#[expect(
+    deprecated,
+    reason = "its successor is unsafe; a socket that is owned keeps its descriptor"
+)]
+fn watch(socket: UdpSocket, interest: Interest) -> io::Result<AsyncFd<UdpSocket>> {
+    AsyncFd::with_interest(socket, interest)
+}
+
+impl QuietSocket {
+    pub(super) fn new(socket: UdpSocket) -> io::Result<Self> {
+        let state = UdpSocketState::new((&socket).into())?;
+        let socket = watch(socket, Interest::READABLE)?;
+        Ok(Self { socket, state, is_full: AtomicBool::new(false) })
+    }
+
+    /// Waits for room to send, through a second descriptor that lives only as long.
+    async fn room(self: Arc<Self>) {
+        let second = self.socket.get_ref().try_clone();
+        let has_room = match second.and_then(|it| watch(it, Interest::WRITABLE)) {
+            Ok(second) => second.writable().await.is_ok(),
+            Err(_) => false,
+        };
+        if !has_room {
+            tokio::time::sleep(PAUSE).await;
+        }
+        self.is_full.store(false, Ordering::Relaxed);
+    }
+}
+
+impl AsyncUdpSocket for QuietSocket {
+    fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
+        Box::pin(Sender { socket: self, room: None })
+    }
+
+    fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
+        let sent = self.state.send(self.socket.get_ref().into(), transmit);
+        if sent.as_ref().is_err_and(|error| error.kind() == io::ErrorKind::WouldBlock) {
+            self.is_full.store(true, Ordering::Relaxed);
+        }
+        sent
+    }
+
+    fn poll_recv(
+        &self,
+        cx: &mut Context<'_>,
+        buffers: &mut [IoSliceMut<'_>],
+        meta: &mut [RecvMeta],
+    ) -> Poll<io::Result<usize>> {
+        loop {
+            let mut event = ready!(self.socket.poll_read_ready(cx))?;
+            let receive = |socket: &AsyncFd<UdpSocket>| {
+                self.state.recv(socket.get_ref().into(), buffers, meta)
+            };
+            // An error of a UDP socket tells of one packet, and does not end the endpoint.
+            if let Ok(Ok(count)) = event.try_io(receive) {
+                if count < buffers.len().min(BATCH_SIZE) {
+                    event.clear_ready();
+                }
+                return Poll::Ready(Ok(count));
+            }
+        }
+    }
+
+    fn local_addr(&self) -> io::Result<SocketAddr> {
+        self.socket.get_ref().local_addr()
+    }
+
+    fn may_fragment(&self) -> bool {
+        self.state.may_fragment()
+    }
+
+    fn max_transmit_segments(&self) -> usize {
+        self.state.max_gso_segments()
+    }
+
+    fn max_receive_segments(&self) -> usize {
+        self.state.gro_segments()
+    }
+}
+
+/// One connection's wait for room to send.
+struct Sender {
+    socket: Arc<QuietSocket>,
+    room: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
+}
+
+impl fmt::Debug for Sender {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Sender").finish_non_exhaustive()
+    }
+}
+
+impl UdpPoller for Sender {
+    fn poll_writable(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let Self { socket, room } = self.get_mut();
+        if socket.is_full.load(Ordering::Relaxed) {
+            ready!(room.get_or_insert_with(|| Box::pin(Arc::clone(socket).room())).poll_unpin(cx));
+        }
+        *room = None;
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use tokio::time::timeout;
+
+    use super::*;
+
+    const PATIENCE: Duration = Duration::from_secs(30);
+
+    fn socket() -> Arc<QuietSocket> {
+        Arc::new(QuietSocket::new(UdpSocket::bind("127.0.0.1:0").unwrap()).unwrap())
+    }
+
+    #[tokio::test]
+    async fn every_datagram_arrives_whether_or_not_it_fills_a_batch() {
+        let (receiver, sender) = (socket(), UdpSocket::bind("127.0.0.1:0").unwrap());
+        let mut memory = vec![0; BATCH_SIZE * 1024];
+        let mut buffers: Vec<_> = memory.chunks_mut(1024).map(IoSliceMut::new).collect();
+        let mut meta = [RecvMeta::default(); BATCH_SIZE];
+        for burst in [1, 1, BATCH_SIZE, 2, BATCH_SIZE * 2 + 1, 1] {
+            for _ in 0..burst {
+                sender.send_to(b"x", receiver.local_addr().unwrap()).unwrap();
+            }
+            let mut bytes = 0;
+            while bytes < burst {
+                let receive = poll_fn(|cx| receiver.poll_recv(cx, &mut buffers, &mut meta));
+                let count = timeout(PATIENCE, receive).await.unwrap().unwrap();
+                bytes += meta.iter().take(count).map(|meta| meta.len).sum::<usize>();
+            }
+            assert_eq!(bytes, burst);
+        }
+    }
+
+    #[tokio::test]
+    async fn all_senders_wait_while_the_socket_is_full_and_go_on_when_it_has_room() {
+        let socket = socket();
+        let mut senders = [(); 2].map(|()| Arc::clone(&socket).create_io_poller());
+        socket.is_full.store(true, Ordering::Relaxed);
+        for sender in &mut senders {
+            assert!(poll_fn(|cx| sender.as_mut().poll_writable(cx)).now_or_never().is_none());
+        }
+        for sender in &mut senders {
+            let room = poll_fn(|cx| sender.as_mut().poll_writable(cx));
+            timeout(PATIENCE, room).await.unwrap().unwrap();
+        }
+        assert!(!socket.is_full.load(Ordering::Relaxed));
+    }
+}
