@@ -75,7 +75,9 @@ impl Keyspace {
     fn next_due(&self) -> Option<Due> {
         let clocks = self.clocks();
         let is_due = |(deadline, _): &&(Deadline, Text)| clocks.has_passed(*deadline);
-        let due = (0..DATABASES).zip(&self.databases).flat_map(|(number, database)| {
+        // Every entry looks here, and most databases are empty.
+        let databases = (0..DATABASES).zip(&self.databases).filter(|(_, it)| it.has_deadlines());
+        let due = databases.flat_map(|(number, database)| {
             let keys = database.first_due().map(|due| (due, false));
             let fields = database.first_due_fields().map(|due| (due, true));
             let all = keys.chain(fields).filter(move |(due, _)| is_due(due));

@@ -114,6 +114,11 @@ impl Database {
         true
     }
 
+    /// Tells whether a key or a field has a deadline.
+    pub(crate) fn has_deadlines(&self) -> bool {
+        !self.deadlines.is_empty() || !self.due_fields.is_empty()
+    }
+
     /// The key that is due first of each kind of deadlines, and when.
     pub(crate) fn first_due(&self) -> impl Iterator<Item = &(Deadline, Text)> {
         let [mut steady, mut unix] = by_kind(&self.deadlines);
