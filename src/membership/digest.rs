@@ -21,6 +21,7 @@ const KIND: usize = 3;
 const DIGEST: usize = 4;
 const SYN: u8 = 0;
 const SYN_ACK: u8 = 1;
+const ACK: u8 = 2;
 /// An empty delta: the end of a list of blocks.
 const NO_DELTA: u8 = 0;
 /// What the engine has for a digest and a delta together, and what is left for the delta at least.
@@ -80,6 +81,11 @@ impl Digests {
     }
 }
 
+/// Tells whether a message is the last one of an exchange, and has no news.
+pub(super) fn is_empty_ack(message: &[u8]) -> bool {
+    message.get(KIND..) == Some(&[ACK, NO_DELTA])
+}
+
 /// How long a digest is that has the nodes of both; none if one of them cannot be read.
 fn union(own: &[u8], other: &[u8]) -> Option<usize> {
     let known: BTreeSet<&[u8]> = ids(own)?.into_iter().collect();
@@ -119,6 +125,16 @@ pub(super) mod tests {
         }
         message.extend(Digests::new(cluster).ending);
         message
+    }
+
+    #[test]
+    fn only_an_ack_without_news_is_empty() {
+        use chitchat::{ChitchatMessage, Deserializable as _};
+        let ack = [0x53, 0xb0, 0, ACK, NO_DELTA];
+        let decoded = ChitchatMessage::deserialize(&mut &ack[..]);
+        assert!(matches!(decoded, Ok(ChitchatMessage::Ack { .. })) && is_empty_ack(&ack));
+        assert!(!is_empty_ack(&[0x53, 0xb0, 0, ACK, 2, 1, 0, 7, NO_DELTA]));
+        assert!(!is_empty_ack(&syn("game", 0, 0)));
     }
 
     #[test]

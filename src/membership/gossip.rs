@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::Error;
-use super::digest::Digests;
+use super::digest::{Digests, is_empty_ack};
 
 /// How many messages wait for the engine.
 const INBOX_MAX: usize = 1_024;
@@ -107,7 +107,10 @@ impl chitchat::transport::Socket for Socket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
         let message = message.serialize_to_vec();
         self.digests.sent(&message);
-        (self.wire.0)(to, message.into());
+        // In a calm cluster these are a third of all messages, and each would wake a peer up.
+        if !is_empty_ack(&message) {
+            (self.wire.0)(to, message.into());
+        }
         Ok(())
     }
 
