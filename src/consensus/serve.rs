@@ -8,12 +8,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use futures_util::StreamExt;
 use openraft::raft::AppendEntriesRequest;
+use tokio::sync::mpsc;
 
 use crate::codec;
 use crate::consensus::observers::intake::Intake;
 use crate::consensus::observers::relay;
 use crate::consensus::replica::raft::Types;
-use crate::consensus::replica::wire::{Answer, Call, SnapshotDone, SnapshotHeader};
+use crate::consensus::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
 use crate::consensus::requests::{propose, read_index, showing};
 use crate::consensus::survival::shared::Survival;
 use crate::consensus::survival::{deaths, reform, survey};
@@ -23,6 +24,8 @@ use crate::transport::{Class, Inbound, serve_calls};
 
 /// How many calls of one peer are worked on at once.
 const CALLS_MAX: usize = 256;
+/// How many AppendEntries of a stream wait for the engine's answer.
+const APPENDS_MAX: usize = 64;
 
 /// Serves one stream that a peer has opened, until it ends.
 pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
@@ -89,6 +92,7 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
         Call::Survey => survey::survey(shared, None).await,
         Call::Yield { to, next } => survey::survey(shared, Some((to, next))).await,
         Call::ReadIndex { node, vote } => read_index::answer(shared, node, vote).await,
+        Call::Lease { node, vote } => read_index::answer_with_lease(shared, node, vote).await,
         Call::GivenVote => shared.tell_vote().await,
         Call::Clock => Answer::Clock { unix: shared.clock.now() },
         Call::Ready { node, index } => showing::answer(shared, node, index).await,
@@ -110,6 +114,7 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
             Answer::Refused { reason: "back for too short a time to vote".to_owned() }
         }
         Call::Vote(mut request) => {
+            let _recall = shared.links.acks.recall(Some(request.vote.leader_id.node_id)).await;
             // A leader can have called for an election in the next term only.
             let own = shared.log.vote().map_or(0, |vote| vote.leader_id.term);
             request.leadership_transfer &= request.vote.leader_id.term > own;
@@ -138,6 +143,7 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
             }
         }
         Call::ReadIndex { .. }
+        | Call::Lease { .. }
         | Call::GivenVote
         | Call::Clock
         | Call::Renew { .. }
@@ -157,17 +163,33 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
 
 async fn serve_append(shared: &Survival, inbound: Inbound) -> Result<(), crate::transport::Error> {
     let Inbound { mut sender, receiver, .. } = inbound;
-    let requests = futures_util::stream::unfold(receiver, |mut receiver| async {
-        let frame = receiver.receive().await.ok()??;
-        let request = codec::decode::<AppendEntriesRequest<Types>>(&frame).ok()?;
-        Some((request, receiver))
-    });
-    let mut results = Box::pin(shared.raft().stream_append(requests));
+    // For each request that the engine has not answered yet: its vote, if this node is to commit its entries.
+    let (commit, mut commits) = mpsc::channel(APPENDS_MAX);
+    let requests =
+        futures_util::stream::unfold((receiver, commit), |(mut receiver, commit)| async {
+            let mut frame = receiver.receive().await.ok()??;
+            let is_delegated = frame == COMMIT_NEXT;
+            if is_delegated {
+                frame = receiver.receive().await.ok()??;
+            }
+            let request = codec::decode::<AppendEntriesRequest<Types>>(&frame).ok()?;
+            commit.send(is_delegated.then_some(request.vote)).await.ok()?;
+            Some((request, (receiver, commit)))
+        });
+    let raft = shared.raft();
+    let mut results = Box::pin(raft.stream_append(Box::pin(requests)));
     while let Some(Ok(result)) = results.next().await {
         if result.is_ok() {
             shared.contact.hear();
         }
         sender.send(codec::encode(&result)).await?;
+        // Only behind the answer: the engine believes what a request says is committed even if it refuses the request.
+        if let (Ok(Some(vote)), Ok(last)) = (commits.try_recv(), &result) {
+            let (prev_log_id, leader_commit, entries) = (*last, *last, Vec::new());
+            let committed = AppendEntriesRequest { vote, prev_log_id, entries, leader_commit };
+            // A stopped engine ends the results too.
+            let _stopped = raft.append_entries(committed).await;
+        }
     }
     sender.finish();
     Ok(())

@@ -18,7 +18,7 @@ use crate::ids::NodeId;
 
 /// The oldest and the newest version of the node-to-node protocol that this node speaks. It grows with the log entries and
 /// snapshots too: a node must be able to read what the others write.
-const VERSIONS: (u16, u16) = (2, 2);
+const VERSIONS: (u16, u16) = (2, 3);
 /// Why a node refuses itself, which is nobody's mistake: its own name may be among its seeds.
 pub(super) const ITSELF: &str = "both ends are the same node";
 /// The most bytes a hello or its answer may have.
@@ -121,8 +121,8 @@ pub(super) fn welcome(own: &Identity, advertise: SocketAddr, version: u16) -> By
     codec::encode(&Welcome { version, node, name, advertise })
 }
 
-/// Reads the answer; the error is the reason to refuse the peer in turn.
-pub(super) fn welcomed(answer: &[u8], expected: Option<NodeId>) -> Result<Remote, String> {
+/// Reads the answer; gives the peer, and the version to speak. The error is the reason to refuse the peer in turn.
+pub(super) fn welcomed(answer: &[u8], expected: Option<NodeId>) -> Result<(Remote, u16), String> {
     let welcome: Welcome =
         codec::decode(answer).map_err(|e| format!("malformed answer to the hello: {e}"))?;
     if !(VERSIONS.0..=VERSIONS.1).contains(&welcome.version) {
@@ -131,7 +131,10 @@ pub(super) fn welcomed(answer: &[u8], expected: Option<NodeId>) -> Result<Remote
     if let Some(expected) = expected.filter(|id| *id != welcome.node) {
         return Err(format!("node {expected} was expected, node {} is here", welcome.node));
     }
-    Ok(Remote { id: welcome.node, name: welcome.name, address: welcome.advertise })
+    Ok((
+        Remote { id: welcome.node, name: welcome.name, address: welcome.advertise },
+        welcome.version,
+    ))
 }
 
 #[cfg(test)]
@@ -165,8 +168,9 @@ mod tests {
         let theirs = identity("game", 2, &[("session_timeout", "2s")]);
         let (remote, version) = judge(&own, &hello(&theirs, address(), Some(own.node))).unwrap();
         assert_eq!(remote, Remote { id: theirs.node, name: "n2".into(), address: address() });
-        let remote = welcomed(&welcome(&own, address(), version), Some(own.node)).unwrap();
-        assert_eq!(remote.id, own.node);
+        let (remote, spoken) =
+            welcomed(&welcome(&own, address(), version), Some(own.node)).unwrap();
+        assert_eq!((remote.id, spoken), (own.node, VERSIONS.1));
     }
 
     #[test]
@@ -203,7 +207,7 @@ mod tests {
     fn another_version_range_is_refused_before_the_rest_is_read() {
         let own = identity("game", 1, &[]);
         let reason = judge(&own, &[0, 7, 0, 9, 0xff, 0xff]).unwrap_err();
-        assert!(reason.contains("versions 7 to 9") && reason.contains("2 to 2"), "{reason}");
+        assert!(reason.contains("versions 7 to 9") && reason.contains("2 to 3"), "{reason}");
         assert!(judge(&own, &[0, 1]).is_err());
         assert!(judge(&own, &[0, 2, 0, 2, 9, 9]).is_err());
     }

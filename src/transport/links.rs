@@ -31,6 +31,8 @@ const SWEEP_ABOVE: usize = 64;
 pub(super) struct Link {
     pub(super) connection: quinn::Connection,
     pub(super) remote: Remote,
+    /// The version of the protocol that both sides speak.
+    pub(super) version: u16,
     /// Whether datagrams may be sent now.
     pub(super) pace: Mutex<Pace>,
     /// How many bytes of datagrams may wait when none does.
@@ -172,9 +174,9 @@ async fn connect(shared: &Shared, peer: &Peer) -> Result<Link, Error> {
     let connecting = connecting.map_err(|e| unreachable(e.to_string()))?;
     let connection = connecting.await.map_err(|e| close::of_dial(&e, address))?;
     match greet(shared, &connection, address, peer.id).await {
-        Ok(remote) => {
+        Ok((remote, version)) => {
             let (pace, datagram_room) = (Mutex::default(), connection.datagram_send_buffer_space());
-            Ok(Link { connection, remote, pace, datagram_room })
+            Ok(Link { connection, remote, version, pace, datagram_room })
         }
         Err(Error::Closed { reason }) => Err(unreachable(reason)),
         Err(error) => {
@@ -191,7 +193,7 @@ async fn greet(
     connection: &quinn::Connection,
     address: SocketAddr,
     expected: Option<NodeId>,
-) -> Result<Remote, Error> {
+) -> Result<(Remote, u16), Error> {
     let (stream, answers) =
         connection.open_bi().await.map_err(|e| close::of_connection(&e, address))?;
     let mut sender = FrameSender::new(stream, address, Class::Control, hello::SIZE_MAX);

@@ -248,6 +248,11 @@ impl Transport {
         self.0.0.open(peer, Opening { purpose, is_calls: false }).await
     }
 
+    /// Gives the version of the node-to-node protocol that is spoken with `peer`, if there is a link to it.
+    pub(crate) fn version(&self, peer: &Peer) -> Option<u16> {
+        self.0.0.links.to(peer).map(|link| link.version)
+    }
+
     /// Sends `request` to `peer` and waits for its answer. All calls to one peer for one purpose share a stream; their
     /// answers may come in any order.
     ///

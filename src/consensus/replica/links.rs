@@ -8,11 +8,14 @@ use std::net::SocketAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use openraft::raft::AppendEntriesRequest;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::acks::Acks;
 use super::log;
-use super::wire::{Answer, Call};
+use super::raft::Types;
+use super::wire::{Answer, Call, SHORTCUTS_SINCE};
 use crate::codec;
 use crate::consensus::config::Config;
 use crate::host::Host;
@@ -28,6 +31,7 @@ pub(crate) struct Links {
     pub(crate) transport: Transport,
     pub(crate) config: Config,
     pub(crate) host: Host,
+    pub(crate) acks: Acks,
     formation: watch::Sender<FormationId>,
     /// Keeps the formation beyond this process.
     log: log::LogStore,
@@ -50,7 +54,12 @@ impl Links {
         let formation = if log.is_used() { log.formation() } else { FormationId::NONE };
         let (formation, addresses) = (watch::Sender::new(formation), Mutex::default());
         let (committed, commits_wanted) = (AtomicU64::new(0), watch::Sender::default());
-        Self { transport, config, host, formation, log, addresses, committed, commits_wanted }
+        let acks = Acks::new(log.clone());
+        Self { transport, config, host, acks, formation, log, addresses, committed, commits_wanted }
+    }
+
+    pub(super) const fn log(&self) -> &log::LogStore {
+        &self.log
     }
 
     pub(crate) fn formation(&self) -> FormationId {
@@ -61,16 +70,20 @@ impl Links {
         self.log.set_formation(formation);
         self.formation.send_replace(formation);
         self.committed.store(0, Ordering::SeqCst);
+        self.acks.forget();
     }
 
-    /// Notes what others are about to be told is committed.
-    pub(crate) fn tell_committed(&self, index: u64) {
-        self.committed.fetch_max(index, Ordering::SeqCst);
+    /// Notes what a follower is about to learn is committed: it may answer its clients before this node has applied as much.
+    pub(super) fn tell_committed(&self, request: &AppendEntriesRequest<Types>) {
+        if let Some(committed) = &request.leader_commit {
+            self.committed.fetch_max(committed.index(), Ordering::SeqCst);
+        }
     }
 
     /// Others may have applied all up to here.
     pub(crate) fn committed(&self) -> u64 {
-        self.committed.load(Ordering::SeqCst)
+        let delegated = self.log.vote().map_or(0, |vote| self.acks.delegated(vote));
+        self.committed.load(Ordering::SeqCst).max(delegated)
     }
 
     /// Has followers told at once what is committed.
@@ -91,6 +104,11 @@ impl Links {
     pub(crate) fn peer(&self, node: NodeId, placement: &Placement) -> Peer {
         let address = self.addresses.lock().get(&node).copied();
         Peer { id: Some(node), address: address.unwrap_or(placement.address) }
+    }
+
+    /// Tells whether a peer can commit entries itself and grant leases. During a rolling upgrade it may not.
+    pub(crate) fn knows_shortcuts(&self, peer: &Peer) -> bool {
+        self.transport.version(peer).is_some_and(|version| version >= SHORTCUTS_SINCE)
     }
 
     pub(crate) fn is_formation(&self, formation: FormationId) -> bool {

@@ -46,6 +46,8 @@ struct Memory {
     vote: Option<Vote>,
     committed: Option<LogId>,
     formation: FormationId,
+    /// The index of the last change of the members that this process has appended.
+    members_changed: u64,
     /// The number of the last start.
     generation: Option<u64>,
     /// Values that go to the disk with the next entries or vote.
@@ -191,9 +193,18 @@ impl LogStore {
 
     /// The index of the last entry, there or forgotten; 0 when there was none.
     pub(crate) fn last_index(&self) -> u64 {
+        self.last_id().map_or(0, |id| id.index())
+    }
+
+    /// The id of the last entry, there or forgotten.
+    pub(crate) fn last_id(&self) -> Option<LogId> {
         let memory = self.0.memory.lock();
-        let last = memory.log.last().map(RaftEntry::log_id).or(memory.purged);
-        last.map_or(0, |id| id.index())
+        memory.log.last().map(RaftEntry::log_id).or(memory.purged)
+    }
+
+    /// The index of the last change of the members that this process has appended. It may have been cut off since.
+    pub(crate) fn members_changed(&self) -> u64 {
+        self.0.memory.lock().members_changed
     }
 
     /// Tells whether anything was ever kept: entries, or a vote.
@@ -418,8 +429,12 @@ impl RaftLogStorage<Types> for LogStore {
     }
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
-        self.move_footing();
-        self.0.memory.lock().vote = Some(*vote);
+        {
+            // In one step: whoever sees the new footing and then looks at the vote must not find the old one.
+            let mut memory = self.0.memory.lock();
+            self.move_footing();
+            memory.vote = Some(*vote);
+        }
         let write = Write::Set { slot: VOTE, value: codec::encode(vote) };
         self.write_through(vec![write]).await?;
         self.0.stand.tell(|| Seen::Voted(witness::ballot(vote)));
@@ -453,8 +468,9 @@ impl RaftLogStorage<Types> for LogStore {
         let entries: Vec<_> = entries.into_iter().map(sized).collect();
         let changes_members =
             |entry: &LogEntry| matches!(entry.payload, openraft::EntryPayload::Membership(_));
-        if entries.iter().any(|(_, _, entry)| changes_members(entry)) {
+        if let Some((index, ..)) = entries.iter().rfind(|(_, _, entry)| changes_members(entry)) {
             self.move_footing();
+            self.0.memory.lock().members_changed = *index;
         }
         let mut writes = self.unwritten();
         if self.0.disk.is_some() {

@@ -3,6 +3,7 @@
 //! Owns what every task stands on. Does not know who asks for entries, who follows, or who shall vote. Invariant: the state
 //! changes only by the entries of the log and by snapshots.
 
+pub(super) mod acks;
 mod append_stream;
 pub(super) mod background_drop;
 pub(super) mod cluster_time;
@@ -13,6 +14,7 @@ pub(super) mod log;
 pub(super) mod long;
 pub(super) mod machine;
 pub(super) mod network;
+pub(super) mod outbox;
 pub(super) mod raft;
 pub(super) mod recorder;
 pub(super) mod replay;

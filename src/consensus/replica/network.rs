@@ -16,8 +16,9 @@ use openraft::raft::{
 };
 use openraft::type_config::alias::SnapshotOf;
 
-use super::append_stream::{AppendResult, AppendStream, note_committed, unreachable};
+use super::append_stream::{AppendResult, AppendStream, unreachable};
 use super::links::Links;
+use super::outbox::Outbox;
 use super::raft::{Types, Vote};
 use super::snapshots::SnapshotData;
 use super::state::State;
@@ -95,7 +96,7 @@ impl RaftNetworkV2<Types> for Client {
         rpc: AppendEntriesRequest<Types>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<Types>, RpcError> {
-        note_committed(&self.links, &rpc);
+        self.links.tell_committed(&rpc);
         let Answer::Append(response) = self.call(&Call::Append(rpc), option.hard_ttl()).await?
         else {
             return Err(unexpected());
@@ -120,14 +121,14 @@ impl RaftNetworkV2<Types> for Client {
             let Some(first) = input.next().await else {
                 return Ok(futures_util::stream::empty().boxed());
             };
-            let purpose = self.links.purpose(Class::Append);
-            let opened = self.links.transport.open(&self.peer(), purpose).await;
+            let (peer, purpose) = (self.peer(), self.links.purpose(Class::Append));
+            let opened = self.links.transport.open(&peer, purpose).await;
             let (sender, receiver, _) = opened.map_err(|error| unreachable(&error))?;
             self.links.host.share().map_err(|error| unreachable(&error))?;
             let (links, state) = (Arc::clone(&self.links), Arc::clone(&self.state));
-            let stream =
-                AppendStream::new(links, state, self.target, (first, input), (sender, receiver));
-            Ok(stream.results())
+            let can_commit = links.knows_shortcuts(&peer);
+            let outbox = Outbox::new(Arc::clone(&links), state, self.target, can_commit);
+            Ok(AppendStream::new(links, outbox, (first, input), (sender, receiver)).results())
         })
     }
 

@@ -301,6 +301,20 @@ impl State {
         self.position.lock().membership.voter_ids().any(|voter| voter == node)
     }
 
+    /// How many nodes vote, if `node` is one of them and the last change, whose index `changed` gives, is applied and complete.
+    pub(super) fn steady_voters(
+        &self,
+        node: NodeId,
+        changed: impl FnOnce() -> u64,
+    ) -> Option<usize> {
+        let position = self.position.lock();
+        let [voters] = &position.membership.membership().get_joint_config()[..] else {
+            return None;
+        };
+        let is_applied = position.applied.is_some_and(|id| id.index() >= changed());
+        (is_applied && voters.contains(&node)).then_some(voters.len())
+    }
+
     /// The open sessions. Does not wait for an entry that is being applied.
     pub(crate) fn open_sessions(&self) -> BTreeSet<SessionId> {
         self.sessions.borrow().keys().copied().collect()

@@ -18,6 +18,12 @@ use crate::command::Request;
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
 use crate::time::Timestamp;
 
+/// The first version of the protocol that has [`COMMIT_NEXT`] and [`Call::Lease`].
+pub(crate) const SHORTCUTS_SINCE: u16 = 3;
+
+/// A frame among a leader's AppendEntries: the entries of the next one are committed as soon as the follower has them.
+pub(crate) const COMMIT_NEXT: Bytes = Bytes::new();
+
 /// What one node asks of another.
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) enum Call {
@@ -59,6 +65,8 @@ pub(crate) enum Call {
     Ready { node: NodeId, index: u64 },
     /// End the script that you run.
     KillScript,
+    /// As `ReadIndex`, and more reads will follow: commit nothing without me for a while.
+    Lease { node: NodeId, vote: Option<Vote> },
 }
 
 /// What the other answers.
@@ -101,6 +109,12 @@ pub(crate) enum Answer {
     },
     Clock {
         unix: Timestamp,
+    },
+    /// A read index, and for how long the leader commits nothing that the asker lacks.
+    Leased {
+        index: u64,
+        at: Timestamp,
+        holds_for: Duration,
     },
 }
 

@@ -94,11 +94,31 @@ pub(crate) async fn answer(shared: &Requests, asker: NodeId, vote: Option<Vote>)
     }
 }
 
+/// Answers a follower that also asks for a lease. It gets one if no majority can do without both it and this leader.
+pub(crate) async fn answer_with_lease(
+    shared: &Requests,
+    asker: NodeId,
+    vote: Option<Vote>,
+) -> Answer {
+    let holds_for = shared.grant_time();
+    // Before the look at the engine, which then knows of every vote that did not wait for this lease.
+    let is_granted = shared.is_leader()
+        && shared.links.acks.grant(asker, holds_for)
+        && shared.footing().await.is_some_and(|footing| {
+            footing.needs_followers(shared.node) && footing.is_with(shared.node, asker, vote)
+        });
+    let answer = answer(shared, asker, vote).await;
+    if is_granted && let Answer::ReadIndex { index, at } = answer {
+        return Answer::Leased { index, at, holds_for };
+    }
+    answer
+}
+
 /// What a leader stands on.
 #[derive(Debug)]
 struct Footing {
     vote: Vote,
-    /// Of an entry of its own term.
+    /// Of an entry of its own term, which is committed or which a follower may have committed itself.
     committed: u64,
     /// The voters; two sets while they change.
     configs: Vec<BTreeSet<NodeId>>,
@@ -118,6 +138,16 @@ impl Footing {
         let has = |voters: &BTreeSet<_>| nodes.intersection(voters).count() > voters.len() / 2;
         self.configs.iter().all(has)
     }
+
+    /// Tells whether the leader commits nothing alone, and will not before a follower has acknowledged another change of the voters.
+    fn needs_followers(&self, leader: NodeId) -> bool {
+        self.configs.len() == 1 && !self.is_majority(&BTreeSet::from([leader]))
+    }
+
+    /// Tells whether the leader and a node that had this vote when it asked are a majority.
+    fn is_with(&self, leader: NodeId, asker: NodeId, vote: Option<Vote>) -> bool {
+        vote == Some(self.vote) && self.is_majority(&BTreeSet::from([leader, asker]))
+    }
 }
 
 impl Requests {
@@ -129,7 +159,12 @@ impl Requests {
     async fn footing(&self) -> Option<Footing> {
         let node = self.node;
         let look = move |state: &RaftState<Types>| Footing::of(node, state);
-        let footing = self.raft().with_raft_state(look).await.ok()??;
+        // Before the look: what is delegated under a later vote takes its place.
+        let delegated = self.log.vote().map(|vote| (vote, self.links.acks.delegated(vote)));
+        let mut footing = self.raft().with_raft_state(look).await.ok()??;
+        let (_, delegated) =
+            delegated.filter(|(vote, _)| vote.leader_id == footing.vote.leader_id)?;
+        footing.committed = footing.committed.max(delegated);
         (!self.yield_promise.is_bound()).then_some(footing)
     }
 
@@ -144,10 +179,9 @@ impl Requests {
     /// The committed index, if this node leads and is, together with the one that asks and had this vote when it asked, a
     /// majority of the voters.
     pub(crate) async fn index_between_two(&self, asker: NodeId, vote: Option<Vote>) -> Option<u64> {
-        let vote = vote.filter(|vote| vote.leader_id.node_id == self.node)?;
+        vote.filter(|vote| vote.leader_id.node_id == self.node)?;
         let footing = self.footing().await?;
-        let two = BTreeSet::from([self.node, asker]);
-        (footing.vote == vote && footing.is_majority(&two)).then_some(footing.committed)
+        footing.is_with(self.node, asker, vote).then_some(footing.committed)
     }
 
     /// The committed index of now, if this node leads and a majority of the voters tells so.
@@ -190,9 +224,25 @@ impl Requests {
 mod tests {
     use super::*;
 
+    fn set(ids: &[u64]) -> BTreeSet<NodeId> {
+        ids.iter().map(|id| NodeId::from_random(*id)).collect()
+    }
+
+    /// That of node 1.
+    fn footing(configs: &[&[u64]]) -> Footing {
+        let vote = Vote::new_committed(1, NodeId::from_random(1));
+        Footing { vote, committed: 1, configs: configs.iter().map(|ids| set(ids)).collect() }
+    }
+
+    #[test]
+    fn a_leader_that_is_alone_or_may_be_soon_needs_no_followers() {
+        let needs = |configs| footing(configs).needs_followers(NodeId::from_random(1));
+        assert!(needs(&[&[1, 2]]) && needs(&[&[1, 2, 3]]));
+        assert!(!needs(&[&[1]]) && !needs(&[&[1, 2], &[1]]) && !needs(&[&[1, 2, 3], &[1]]));
+    }
+
     #[test]
     fn while_a_change_is_half_done_it_must_be_a_majority_of_both_sets() {
-        let set = |ids: &[u64]| ids.iter().map(|id| NodeId::from_random(*id)).collect();
         for (with_it, configs, expected) in [
             (&[1, 2][..], &[&[1, 2][..]][..], true),
             (&[1, 2], &[&[1, 2, 3]], true),
@@ -206,9 +256,7 @@ mod tests {
             (&[1, 2], &[&[1, 2, 3], &[1, 3, 4]], false),
             (&[1, 2], &[&[1, 2, 3], &[1, 2, 3, 4, 5]], false),
         ] {
-            let vote = Vote::new_committed(1, NodeId::from_random(1));
-            let configs = configs.iter().map(|ids| set(ids)).collect();
-            let footing = Footing { vote, committed: 1, configs };
+            let footing = footing(configs);
             assert_eq!(footing.is_majority(&set(with_it)), expected, "{with_it:?}: {footing:?}");
         }
     }

@@ -28,8 +28,10 @@ impl Requests {
             return not_leader();
         }
         self.session_clocks.hear(session);
-        // Before the look at the state: whoever has just been elected may have yet to apply what opened the session.
-        let knows_all = self.has_applied_own();
+        // Before the look at the state: a leader that was just elected, or that a follower is ahead of, may have yet to apply what
+        // opened the session.
+        let knows_all =
+            self.has_applied_own() && self.state.applied_index() >= self.links.committed();
         let is_open = self.state.is_open(session);
         match (is_open, knows_all) {
             (true, _) => Answer::Done,

@@ -1,6 +1,6 @@
 //! How many datagrams and entries writes cost, and how soon the followers hear of their leader.
 
-use super::lease::{group, leads};
+use super::lease::{group, leads, place};
 use super::*;
 
 #[tokio::test(start_paused = true)]
@@ -63,4 +63,42 @@ async fn a_batch_waits_for_more_callers_but_not_for_a_far_majority() {
     };
     let (entries, ..) = tokio::join!(look, write_at(1), write_at(3), write_at(5), write_at(6));
     assert_eq!(entries, 3, "two go at once, and two together");
+}
+
+#[tokio::test(start_paused = true)]
+async fn writes_in_a_row_go_on_whichever_follower_is_cut_off() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network).await;
+    // So that one of the two is spare.
+    network.set_default(Link { delay: Duration::ZERO, ..Link::default() });
+    let leader = nodes.iter().find(leads).unwrap();
+    for follower in nodes.iter().filter(|node| !leads(node)) {
+        for number in 0..20 {
+            write(leader, "f", &number.to_string()).await.unwrap();
+        }
+        network.isolate(place(follower));
+        write(leader, "f", "alone").await.unwrap();
+        network.heal();
+        assert_eq!(read(follower, "f").await, bulk("alone"));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_answers_its_write_before_the_leader_knows_and_every_read_sees_it() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network).await;
+    let leader = nodes.iter().find(leads).unwrap();
+    let writer = nodes.iter().find(|node| !leads(node)).unwrap();
+    let slow = Link { delay: Duration::from_millis(10), ..Default::default() };
+    for node in &nodes {
+        network.set_link(place(node), place(leader), slow);
+    }
+    let applied = |node: &TestNode| node.consensus.shared.state.applied_index();
+    for (number, reader) in nodes.iter().enumerate() {
+        // The leader has a lease then.
+        read(leader, "f").await;
+        write(writer, "f", &number.to_string()).await.unwrap();
+        assert!(applied(leader) < applied(writer));
+        assert_eq!(read(reader, "f").await, bulk(&number.to_string()));
+    }
 }

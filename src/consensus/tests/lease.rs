@@ -20,7 +20,7 @@ pub(super) fn leads(node: &&TestNode) -> bool {
     node.consensus.status().role == Role::Leader
 }
 
-fn place(node: &TestNode) -> SocketAddr {
+pub(super) fn place(node: &TestNode) -> SocketAddr {
     node.candidate.placement.address
 }
 

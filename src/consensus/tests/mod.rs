@@ -3,9 +3,11 @@
 //! Owns the scenarios; each drives the public face of the room. Invariant: every wait has a deadline.
 
 mod append;
+mod grants;
 mod intake;
 mod lease;
 mod observers;
+mod outbox;
 mod read_index;
 mod recovery;
 mod scripts;
