@@ -1,4 +1,4 @@
-"""Packets between three nodes for each request at the leader. Each wakes a process up, which is most of what a request costs.
+"""Packets between three nodes for each request. Each wakes a process up, which is most of what a request costs.
 
 The kernel counts the UDP sends of the whole machine, so no other cluster may run. Of several attempts the best counts.
 """
@@ -12,15 +12,18 @@ from servers import quorate
 SIZE = 2000
 ATTEMPTS = 5
 # How often in a second an idle node may be woken up.
-WAKEUPS_MAX = 160
+WAKEUPS_MAX = 130
 VALUE = "v" * 100
-# The command, how many are sent at once, and the most packets for each.
+# Who is asked, the command, how many are sent at once, and the most packets for each.
+# The limits of lone writes allow for a machine so slow that no entry waits for the next.
 CASES = [
-    (("SET", "key", VALUE), 1, 6.5),
-    (("GET", "key"), 1, 0.5),
-    (("PUBLISH", "news", VALUE), 1, 6),
-    (("SET", "key", VALUE), 16, 0.6),
-    (("PUBLISH", "news", VALUE), 16, 0.6),
+    ("leader", ("SET", "key", VALUE), 1, 6.5),
+    ("leader", ("GET", "key"), 1, 0.5),
+    ("leader", ("PUBLISH", "news", VALUE), 1, 6),
+    ("leader", ("SET", "key", VALUE), 16, 0.6),
+    ("leader", ("PUBLISH", "news", VALUE), 16, 0.6),
+    ("follower", ("SET", "key", VALUE), 1, 6.5),
+    ("follower", ("GET", "key"), 1, 1),
 ]
 
 
@@ -49,15 +52,17 @@ def measure(client, words, depth, size):
 
 def run(size, _options):
     with quorate(3) as nodes:
-        listeners, client = [Client(node.port) for node in nodes], Client(nodes.leader().port)
+        listeners, leader = [Client(node.port) for node in nodes], nodes.leader()
+        follower = next(node for node in nodes if node is not leader)
+        clients = {"leader": Client(leader.port), "follower": Client(follower.port)}
         for listener in listeners:
             listener("SUBSCRIBE", "news")
         found = min(idle(nodes) for _ in range(ATTEMPTS))
         print(f"figure: idle: {found:.0f} wake-ups a second for each node, limit {WAKEUPS_MAX}")
         if found > WAKEUPS_MAX:
             raise AssertionError(f"an idle node wakes up more than {WAKEUPS_MAX} times a second")
-        for words, depth, limit in CASES:
-            found = min(measure(client, words, depth, size) for _ in range(ATTEMPTS))
-            print(f"figure: {words[0]}, {depth} at once: {found:.2f} packets for each, limit {limit}")
+        for role, words, depth, limit in CASES:
+            found = min(measure(clients[role], words, depth, size) for _ in range(ATTEMPTS))
+            print(f"figure: {words[0]} at the {role}, {depth} at once: {found:.2f} packets for each, limit {limit}")
             if found > limit:
-                raise AssertionError(f"{words[0]} takes more than {limit} packets")
+                raise AssertionError(f"{words[0]} at the {role} takes more than {limit} packets")
