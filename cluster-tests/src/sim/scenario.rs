@@ -92,7 +92,7 @@ impl Scenario {
             setup.workloads.clone_from(workloads);
         }
         // They would disturb what the seed once showed.
-        setup.has_jobs = false;
+        (setup.has_jobs, setup.has_rushes) = (false, false);
         if let Some(faults) = &self.faults {
             setup.faults.clone_from(faults);
         }

@@ -130,6 +130,8 @@ pub struct Setup {
     pub workloads: Vec<Workload>,
     /// Whether processes push jobs to each other and wait for them.
     pub has_jobs: bool,
+    /// Whether clients now and then use the registers without a pause.
+    pub has_rushes: bool,
     /// How many clients each process has.
     pub clients: usize,
     /// How many operations a second all of them do.
@@ -191,6 +193,7 @@ impl Setup {
             fault_every: faults.pick(&[600, 1_500, 4_000]).unwrap_or(1_500),
             workloads: draw_workloads(&mut load),
             has_jobs: odds(&mut jobs, 40),
+            has_rushes: odds(&mut jobs, 60),
             clients: 1 + load.below(3),
             rate: 30 + load.below(51) as u64,
         };

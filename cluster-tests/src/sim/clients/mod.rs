@@ -25,24 +25,28 @@ use crate::history::{Answer, Call, Outcome};
 
 /// The fields of a hash.
 const FIELDS: usize = 5;
+/// How often a rush begins, and how long it is, in milliseconds.
+const RUSH_EVERY: u64 = 2_000;
+const RUSH: u64 = 100;
 
 /// Starts the clients of a process that has just been started.
 pub fn start(host: &Host, setup: &Setup, ground: &Ground, chance: &mut Chance) {
     let machine = u8::try_from(host.number).unwrap_or(u8::MAX);
+    let new_client = |chance: &mut Chance| Client {
+        ground: ground.clone(),
+        setup: setup.clone(),
+        chance: chance.branch(),
+        machine,
+        number: ground.client(),
+        published: 0,
+        // A field of its own for each client of each process.
+        field: u32::try_from(ground.value()).unwrap_or(u32::MAX),
+        read: BTreeMap::new(),
+        counted: BTreeMap::new(),
+        leaves: host.leaves(),
+    };
     for _ in 0..setup.clients {
-        let client = Client {
-            ground: ground.clone(),
-            setup: setup.clone(),
-            chance: chance.branch(),
-            machine,
-            number: ground.client(),
-            published: 0,
-            // A field of its own for each client of each process.
-            field: u32::try_from(ground.value()).unwrap_or(u32::MAX),
-            read: BTreeMap::new(),
-            counted: BTreeMap::new(),
-            leaves: host.leaves(),
-        };
+        let client = new_client(chance);
         host.spawn(|node| client.run(node));
     }
     if setup.workloads.contains(&Workload::PubSub) {
@@ -53,6 +57,10 @@ pub fn start(host: &Host, setup: &Setup, ground: &Ground, chance: &mut Chance) {
         let (ground, leaves, chance) = (ground.clone(), host.leaves(), chance.branch());
         let patience = Duration::from_millis(setup.patience);
         host.spawn(move |node| jobs::run(node, ground, leaves, patience, chance));
+    }
+    if setup.has_rushes && setup.workloads.contains(&Workload::Register) {
+        let client = new_client(chance);
+        host.spawn(|node| client.rush(node));
     }
     let ground = ground.clone();
     host.spawn(move |node| listen::tell_events(node, ground, machine));
@@ -86,12 +94,36 @@ impl Client {
                 let pause = Duration::from_millis(pause * 4 / 3);
                 tokio::time::sleep(self.chance.between(Duration::ZERO, pause)).await;
             }
-            if self.ground.is_stopping() || self.leaves.load(Ordering::Relaxed) {
+            if self.is_over() {
                 return;
             }
             let Some(workload) = self.chance.pick(&self.setup.workloads) else { return };
             self.one(&node, workload).await;
         }
+    }
+
+    /// Uses the registers without a pause now and then, at the same time in all processes. Only then do followers hold leases, and
+    /// entries wait for company.
+    async fn rush(mut self, node: Node) {
+        node.ready().await;
+        while !self.is_over() {
+            let now = self.ground.moment() / 1_000_000;
+            let (round, since) = (now / RUSH_EVERY, now % RUSH_EVERY);
+            if since >= RUSH {
+                // This process' clock may be slow.
+                tokio::time::sleep(Duration::from_millis((RUSH_EVERY - since).div_ceil(2))).await;
+                continue;
+            }
+            let key = self.ground.key(Workload::Register, &mut self.chance);
+            let is_write = odds(&mut self.chance, if round % 4 == 3 { 60 } else { 6 });
+            let call = if is_write { Call::Write(self.ground.value()) } else { Call::Read };
+            self.ask(&node, Workload::Register, key, call).await;
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+
+    fn is_over(&self) -> bool {
+        self.ground.is_stopping() || self.leaves.load(Ordering::Relaxed)
     }
 
     /// Does one operation.
@@ -101,6 +133,11 @@ impl Client {
             return self.read_local(node, key).await;
         }
         let call = self.choose(workload, &key);
+        self.ask(node, workload, key, call).await;
+    }
+
+    /// Makes a call, and records what came of it.
+    async fn ask(&mut self, node: &Node, workload: Workload, key: String, call: Call) {
         let (ground, patience) = (self.ground.clone(), Duration::from_millis(self.setup.patience));
         let _under_way = ground.begin();
         let number = self.number;
