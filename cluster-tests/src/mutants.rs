@@ -17,6 +17,8 @@ use crate::failure::{Failure, Outcome};
 
 /// The list, from the top of the sources.
 const LIST: &str = "cluster-tests/mutants/mutants.toml";
+/// The folder of the scenarios.
+const SCENARIOS: &str = "cluster-tests/scenarios";
 /// What tells the copy which mutant is awake.
 const AWAKE: &str = "cluster-tests/mutants/awake.rs";
 
@@ -58,6 +60,8 @@ struct Mutant {
     name: String,
     what: String,
     like: String,
+    /// A file in `scenarios` that is tried before the seeds, for a bug that they rarely reach.
+    scenario: Option<String>,
     edit: Vec<Edit>,
 }
 
@@ -98,17 +102,9 @@ pub fn run(line: &Line) -> Outcome {
     let mut escaped = Vec::new();
     let mut table = String::from("| mutant | seeds | caught by |\n|---|---:|---|\n");
     for mutant in chosen {
-        let caught = hunt(&program, &mutant.name, line)?;
-        // A finding counts only if it is the mutant's own.
-        if let Some(Caught { seed, .. }) = caught
-            && let Some(finding) = try_seed(&program, None, seed, line.seconds)?
-        {
-            return Err(Failure::new(format!("with no mutant awake seed {seed} fails: {finding}")));
-        }
-        let (seeds, finding) = match &caught {
-            Some(caught) => (caught.seeds.to_string(), caught.finding.as_str()),
-            None => (format!("> {}", line.seeds_max), "ESCAPED"),
-        };
+        let caught = catch(&program, mutant, line)?;
+        let escape = || (format!("> {}", line.seeds_max), "ESCAPED".to_owned());
+        let (seeds, finding) = caught.clone().unwrap_or_else(escape);
         println!("figure: mutant {}: seeds {seeds}, {finding}", mutant.name);
         if caught.is_none() {
             escaped.push(mutant.name.clone());
@@ -221,6 +217,27 @@ fn build(sources: &Path, copy: &Path) -> Outcome<PathBuf> {
     Ok(program)
 }
 
+/// Tries a mutant's scenario, then seeds. Gives how many seeds it took, and the finding, which counts only if it is the mutant's own.
+fn catch(program: &Path, mutant: &Mutant, line: &Line) -> Outcome<Option<(String, String)>> {
+    let foreign = |what: String, finding: String| {
+        Err(Failure::new(format!("with no mutant awake {what} fails: {finding}")))
+    };
+    if let Some(name) = &mutant.scenario {
+        let file = line.sources.join(SCENARIOS).join(name);
+        if let Some(finding) = try_scenario(program, None, &file)? {
+            return foreign(name.clone(), finding);
+        }
+        if let Some(finding) = try_scenario(program, Some(&mutant.name), &file)? {
+            return Ok(Some(("0".to_owned(), finding)));
+        }
+    }
+    let Some(caught) = hunt(program, &mutant.name, line)? else { return Ok(None) };
+    match try_seed(program, None, caught.seed, line.seconds)? {
+        Some(finding) => foreign(format!("seed {}", caught.seed), finding),
+        None => Ok(Some((caught.seeds.to_string(), caught.finding))),
+    }
+}
+
 /// Runs seeds until one fails; gives that one, and how many seeds there were up to it.
 fn hunt(program: &Path, mutant: &str, line: &Line) -> Outcome<Option<Caught>> {
     let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
@@ -253,6 +270,27 @@ fn hunt(program: &Path, mutant: &str, line: &Line) -> Outcome<Option<Caught>> {
     Ok(first)
 }
 
+/// The copy's program, with a mutant awake or none.
+fn copy_with(program: &Path, awake: Option<&str>) -> Command {
+    let mut command = Command::new(program);
+    command.stdin(Stdio::null()).env_remove("QUORATE_MUTANT");
+    command.envs(awake.map(|name| ("QUORATE_MUTANT", name)));
+    command
+}
+
+/// Runs a scenario; gives what is wrong, if anything.
+fn try_scenario(program: &Path, awake: Option<&str>, file: &Path) -> Outcome<Option<String>> {
+    #[derive(Deserialize)]
+    struct Report {
+        findings: Vec<String>,
+    }
+    let told = copy_with(program, awake).args(["sim-seed", "--scenario"]).arg(file).output()?;
+    Ok(match serde_json::from_slice::<Report>(&told.stdout) {
+        Ok(report) => report.findings.first().map(|first| finding(first)),
+        Err(_) => Some(finding(&String::from_utf8_lossy(&told.stderr))),
+    })
+}
+
 /// Replays one seed; gives what is wrong, if anything.
 fn try_seed(
     program: &Path,
@@ -260,13 +298,9 @@ fn try_seed(
     seed: u64,
     seconds: u64,
 ) -> Outcome<Option<String>> {
-    let mut replay = Command::new(program);
+    let mut replay = copy_with(program, awake);
     replay.args(["sim", "--jobs", "1", "--from", &seed.to_string(), "--count", "1"]);
-    replay.args(["--seconds", &seconds.to_string()]).env_remove("QUORATE_MUTANT");
-    if let Some(awake) = awake {
-        replay.env("QUORATE_MUTANT", awake);
-    }
-    let told = replay.stdin(Stdio::null()).output()?;
+    let told = replay.args(["--seconds", &seconds.to_string()]).output()?;
     if told.status.success() {
         return Ok(None);
     }
