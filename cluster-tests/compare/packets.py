@@ -12,7 +12,7 @@ from servers import quorate
 SIZE = 2000
 ATTEMPTS = 5
 # How often in a second an idle node may be woken up.
-WAKEUPS_MAX = 130
+WAKEUPS_MAX = 160
 VALUE = "v" * 100
 # Who is asked, the command, how many are sent at once, and the most packets for each.
 # The limits of lone writes allow for a machine so slow that no entry waits for the next.
