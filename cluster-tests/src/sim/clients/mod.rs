@@ -102,7 +102,7 @@ impl Client {
         }
     }
 
-    /// Uses the registers without a pause now and then, at the same time in all processes. Only then do followers hold leases, and
+    /// Uses the registers without a pause now and then, at the same time in all processes. That makes followers hold leases, and
     /// entries wait for company.
     async fn rush(mut self, node: Node) {
         node.ready().await;
