@@ -346,7 +346,8 @@ mod tests {
     fn an_edit_without_its_place_is_a_failure() {
         let edit = Edit { file: "f".into(), find: "gone".into(), put: "x".into() };
         let (name, what, like) = ("m".to_owned(), String::new(), String::new());
-        let list = List { mutant: vec![Mutant { name, what, like, edit: vec![edit] }] };
+        let list =
+            List { mutant: vec![Mutant { name, what, like, scenario: None, edit: vec![edit] }] };
         assert!(plant("f", "here".into(), &list).is_err());
         assert!(plant("f", "gone gone".into(), &list).is_err());
         assert_eq!(plant("f", "is gone".into(), &list).unwrap(), "is x");
