@@ -2,7 +2,7 @@
 //!
 //! Owns how many AppendEntries are under way, and the way of their answers to the engine. What is sent when is up to `outbox.rs`.
 //! Invariants: at most `appends_in_flight_max` are under way, since unbounded pipelining starves batching; and what is held back
-//! leaves after [`HELD_MAX`] at the latest.
+//! leaves after [`HELD_MAX`], or as soon after that as the stream has room and waits for no holder of a lease.
 
 use std::pin::Pin;
 use std::sync::Arc;
