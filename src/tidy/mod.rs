@@ -4,7 +4,6 @@
 //! Invariant: it names `file:line` and what to do, and each rule has a planted violation that it must find.
 
 mod finding;
-mod rings;
 mod rooms;
 mod tests;
 mod tokens;
@@ -14,7 +13,6 @@ use std::fs;
 use std::path::Path;
 
 use self::finding::{Finding, Source};
-use self::rings::{RINGS, check_rings};
 use self::rooms::{check_map, check_paths};
 use self::tokens::{Token, is_word, tokens};
 
@@ -51,8 +49,8 @@ const ROOTS: &[&str] =
     &["src", "cluster-tests", "benches", "bindings", "config", "examples", ".ci", ""];
 const LEFT_OUT: &[&str] = &["target", "node_modules", ".git", "Cargo.lock", "package-lock.json"];
 
-/// Checks all rules over the given files, of which one may be ARCHITECTURE.md, and the rings of imports that are known.
-fn check(sources: &[Source], rings: &[(&str, &[&str])]) -> Vec<Finding> {
+/// Checks all rules over the given files, of which one may be ARCHITECTURE.md.
+fn check(sources: &[Source]) -> Vec<Finding> {
     let mut findings = BTreeSet::new();
     for source in sources {
         let mut report = |line: usize, advice: String| {
@@ -69,7 +67,6 @@ fn check(sources: &[Source], rings: &[(&str, &[&str])]) -> Vec<Finding> {
         }
     }
     findings.extend(check_map(sources));
-    findings.extend(check_rings(sources, rings));
     findings.into_iter().collect()
 }
 

@@ -13,7 +13,7 @@ fn the_house_is_tidy() {
         sources.iter().any(|source| source.path == "src/tidy/mod.rs"),
         "the tree was not found"
     );
-    let findings: Vec<String> = check(&sources, RINGS).iter().map(ToString::to_string).collect();
+    let findings: Vec<String> = check(&sources).iter().map(ToString::to_string).collect();
     assert!(findings.is_empty(), "{} to mend:\n{}", findings.len(), findings.join("\n"));
 }
 
@@ -22,7 +22,7 @@ fn plant(path: &str, text: &str) -> String {
     let map = Source { path: "ARCHITECTURE.md".to_owned(), text: "`src/keyspace`".to_owned() };
     let other = Source { path: "src/keyspace/b.rs".to_owned(), text: "//! h\n".to_owned() };
     let planted = Source { path: path.to_owned(), text: text.to_owned() };
-    check(&[planted, other, map], &[]).iter().map(|finding| format!("{finding}\n")).collect()
+    check(&[planted, other, map]).iter().map(|finding| format!("{finding}\n")).collect()
 }
 
 #[test]
@@ -89,51 +89,4 @@ fn what_is_allowed_is_left_alone() {
         fn f<'a>(c: char) -> bool { c == '\"' || c == '\\'' || a.ring::<u8>() }\n\
         mod tests { use super::*; fn g() { super::f('{'); keyspace::quinn::x(); } }\n";
     assert_eq!(plant("src/keyspace/a.rs", text), "");
-}
-
-/// Gives the findings about rings in files of one room, each without its name's `src/node/`.
-fn plant_rings(files: &[(&str, &str)], known: &[(&str, &[&str])]) -> Vec<String> {
-    let source = |(name, text): &(&str, &str)| Source {
-        path: format!("src/node/{name}"),
-        text: format!("//! h\n{text}"),
-    };
-    let sources: Vec<_> = files.iter().map(source).collect();
-    check_rings(&sources, known).iter().map(ToString::to_string).collect()
-}
-
-#[test]
-fn a_ring_of_imports_is_found_in_every_file_of_it() {
-    let files = [
-        ("mod.rs", "mod a;\nmod b;\nmod c;\nuse self::a::A;\npub use self::b::B;"),
-        ("a.rs", "use super::B;"),
-        ("b.rs", "fn f() { super::c::g() }"),
-        ("c.rs", "\nuse crate::node::{a, d};"),
-        ("d.rs", "use super::a;"),
-    ];
-    let found = plant_rings(&files, &[]);
-    let places: Vec<_> = found.iter().map(|text| text.split(": ").next().unwrap()).collect();
-    assert_eq!(
-        places,
-        ["src/node/a.rs:2", "src/node/b.rs:2", "src/node/c.rs:3", "src/node/d.rs:2"]
-    );
-    assert!(
-        found[0]
-            .contains("'node::b' closes a ring of imports (node::a, node::b, node::c, node::d)")
-    );
-    let known: &[(&str, &[&str])] = &[("node", &["a.rs", "b.rs", "c.rs", "d.rs", "mod.rs"])];
-    let found = plant_rings(&files, known);
-    assert_eq!(
-        found,
-        ["src/node/mod.rs:1: is in no ring; take it out of RINGS in src/tidy/rings.rs"]
-    );
-}
-
-#[test]
-fn tests_and_what_is_offered_to_others_make_no_ring() {
-    let files = [
-        ("mod.rs", "mod a;\n#[cfg(test)]\nmod tests;\npub use self::a::A;\npub struct Node;"),
-        ("a.rs", "use super::Node;\n#[cfg(test)]\nmod tests { use super::super::tests::node; }"),
-        ("tests.rs", "use super::a;\nfn node() {}"),
-    ];
-    assert_eq!(plant_rings(&files, &[]), [""; 0]);
 }
