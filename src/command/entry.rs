@@ -8,7 +8,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Command;
+use super::cluster::Agreement;
+use super::{Command, Level};
 use crate::ids::{NodeId, Placement, SessionId};
 use crate::time::{Timestamp, UnixOffset};
 
@@ -83,6 +84,17 @@ impl Request {
             }
         }
     }
+
+    /// The feature level that it needs to enter the log.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        match self {
+            Self::One(operation) => operation.command.level(),
+            Self::Transaction { operations, .. } => {
+                operations.iter().map(|it| it.command.level()).fold(Level::V0_2, Level::max)
+            }
+        }
+    }
 }
 
 /// The payload of a log entry.
@@ -102,8 +114,15 @@ impl Entry {
             Action::Open { .. }
             | Action::Expire { .. }
             | Action::Tick
-            | Action::SetUnixTime { .. } => &[],
+            | Action::SetUnixTime { .. }
+            | Action::Agree(_) => &[],
         }
+    }
+
+    /// The feature level that this entry gives the cluster, if it names one. It is the only way in which the level rises.
+    #[must_use]
+    pub fn raises_to(&self) -> Option<Level> {
+        if let Action::Agree(agreement) = &self.action { Some(agreement.level) } else { None }
     }
 }
 
@@ -142,4 +161,6 @@ pub enum Action {
         /// How far it is ahead of the replicated clock.
         offset: UnixOffset,
     },
+    /// Raises the feature level, or takes over a configuration that all members have. Written by the leader.
+    Agree(Box<Agreement>),
 }

@@ -1,8 +1,7 @@
 //! Golden bytes: how each command, entry and reply is encoded, kept in `golden.txt`.
 //!
-//! Owns the comparison. A log or a snapshot that was written yesterday is read by tomorrow's node, so a changed line is a
-//! change of format: do it on purpose, raise `codec::VERSION` if it was ever released, and write the file anew with
-//! `QUORATE_GOLDEN=write cargo test golden`. Invariant: every variant of every command has a line.
+//! Owns the comparison. Lines below `# Level N` came with that feature level. A line never changes; add new ones under a new level, and
+//! write their bytes with `QUORATE_GOLDEN=write cargo test golden`. Invariant: every variant of every command has a line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
@@ -11,12 +10,14 @@ use bytes::Bytes;
 
 use super::bound::Exchange;
 use super::bridge::{BridgeMark, Primary, StreamPlace};
+use super::cluster::{Agreement, Capacity};
 use super::entry::Binding;
 use super::expire::Expiry;
 use super::reply::Message;
 use super::script::{Ran, Write, Written};
+use super::settings::Settings;
 use super::{
-    Action, BoundCommand, Command, Entry, Error, KeyCommand, ListCommand, Operation, Reply,
+    Action, BoundCommand, Command, Entry, Error, KeyCommand, Level, ListCommand, Operation, Reply,
     Request, ScriptCommand, Watched,
 };
 use crate::codec;
@@ -39,6 +40,11 @@ const COMMANDS: [&str; 9] = [
     "@set-field",
     "@settle",
 ];
+
+fn agree() -> Action {
+    let (configured, capacity) = (Settings::default(), Capacity { value_max: 31 << 20 });
+    Action::Agree(Box::new(Agreement { level: Level::V0_3, configured, capacity }))
+}
 
 fn path() -> std::path::PathBuf {
     std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/command/golden.txt")
@@ -219,6 +225,7 @@ fn values() -> BTreeMap<&'static str, Bytes> {
         ("@script-reply", codec::encode(&script_reply())),
         ("@tick", entry(Action::Tick)),
         ("@set-unix-time", entry(set_unix_time())),
+        ("@agree", entry(agree())),
         ("@replies", codec::encode(&Reply::Array(replies))),
         ("@scores", codec::encode(&Reply::Pairs(vec![bulk("m"), Reply::Double(-2.5)]))),
         ("@streams", codec::encode(&Reply::Keyed(vec![bulk("s"), Reply::Array(Vec::new())]))),
@@ -232,7 +239,11 @@ fn every_golden_line_holds() {
     let mut values = values();
     let mut written = String::new();
     let mut seen = BTreeSet::new();
+    let mut level = Level::V0_2;
     for line in text.lines() {
+        if let Some(number) = line.strip_prefix("# Level ") {
+            level = Level::new(number.parse().unwrap());
+        }
         if line.is_empty() || line.starts_with('#') {
             writeln!(written, "{line}").unwrap();
             continue;
@@ -248,6 +259,8 @@ fn every_golden_line_holds() {
             }
         };
         if !request.starts_with(MADE) || COMMANDS.contains(&request) {
+            let needed = codec::decode::<Command>(&bytes).unwrap().level();
+            assert_eq!(needed, level, "{request} must need the level that it came with");
             seen.insert(bytes[1..3].to_vec());
             seen.insert(bytes.iter().skip(1).take(3).copied().collect());
         }

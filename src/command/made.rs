@@ -87,6 +87,7 @@ fn made(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
         | Command::Stream(_)
         | Command::Bound(_)
         | Command::Bridge(_)
+        | Command::Cluster(_)
         | Command::Script(_) => None,
     };
     (one, &[])

@@ -9,6 +9,7 @@ pub mod bits;
 pub mod blocking;
 pub mod bound;
 pub mod bridge;
+pub mod cluster;
 pub mod counter;
 pub mod database;
 mod door;
@@ -22,6 +23,7 @@ pub mod hash;
 pub mod inspect;
 pub mod key;
 pub mod lcs;
+mod level;
 pub mod list;
 mod list_parse;
 pub mod made;
@@ -33,6 +35,7 @@ pub mod score;
 pub mod script;
 pub mod set;
 pub mod set_algebra;
+pub mod settings;
 pub mod sort;
 pub mod sorted_algebra;
 pub mod sorted_set;
@@ -53,6 +56,7 @@ use serde::{Deserialize, Serialize};
 use self::arguments::Arguments;
 pub use self::bits::BitCommand;
 pub use self::bound::BoundCommand;
+pub use self::cluster::ClusterCommand;
 pub use self::counter::CounterCommand;
 pub use self::database::DatabaseCommand;
 pub use self::entry::{Action, Entry, Operation, Request, Watched};
@@ -60,6 +64,7 @@ pub use self::expire::ExpireCommand;
 pub use self::hash::HashCommand;
 pub use self::inspect::InspectCommand;
 pub use self::key::KeyCommand;
+pub use self::level::Level;
 pub use self::list::ListCommand;
 pub use self::reply::{Error, Reply};
 pub use self::script::ScriptCommand;
@@ -106,6 +111,8 @@ pub enum Command {
     Stream(StreamCommand),
     /// A step of the bridge to a Redis. It stands first in a transaction, which is aborted unless this is the next step.
     Bridge(Box<bridge::BridgeMark>),
+    /// The shared settings and the feature level.
+    Cluster(ClusterCommand),
 }
 
 impl From<HashCommand> for Command {
@@ -194,7 +201,31 @@ impl Command {
             Self::Bits(command) => command.is_write(),
             Self::Sort(command) => command.is_write(),
             Self::Stream(command) => command.is_write(),
-            Self::Bridge(_) => true,
+            Self::Bridge(_) | Self::Cluster(_) => true,
+        }
+    }
+
+    /// The feature level at which every node can read and apply it. Below that level it does not enter the log.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Cluster(command) => command.level(),
+            Self::String(_)
+            | Self::Counter(_)
+            | Self::Key(_)
+            | Self::Expire(_)
+            | Self::Database(_)
+            | Self::Inspect(_)
+            | Self::Set(_)
+            | Self::Hash(_)
+            | Self::List(_)
+            | Self::Bound(_)
+            | Self::SortedSet(_)
+            | Self::Script(_)
+            | Self::Bits(_)
+            | Self::Sort(_)
+            | Self::Stream(_)
+            | Self::Bridge(_) => Level::V0_2,
         }
     }
 

@@ -12,9 +12,9 @@ use super::Command;
 use super::arguments::{Arguments, parse_integer};
 use super::reply::Error;
 use super::{
-    bits, blocking, counter, database, door, expire, field_expire, hash, inspect, key, lcs, list,
-    script, set, set_algebra, sort, sorted_algebra, sorted_set, stream, stream_group, string,
-    unknown_command,
+    bits, blocking, cluster, counter, database, door, expire, field_expire, hash, inspect, key,
+    lcs, list, script, set, set_algebra, sort, sorted_algebra, sorted_set, stream, stream_group,
+    string, unknown_command,
 };
 use bytes::Bytes;
 
@@ -108,6 +108,7 @@ const GROUPS: &[&[Spec]] = &[
     stream::SPECS,
     stream_group::SPECS,
     script::SPECS,
+    cluster::SPECS,
     door::CONNECTION,
     door::SERVER,
     door::PUBSUB_AND_TRANSACTIONS,

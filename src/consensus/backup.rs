@@ -127,7 +127,7 @@ impl Backup {
     fn read_redis(path: &Path, file: impl Read, limits: Limits) -> Result<Self, BackupError> {
         let place = || path.display().to_string();
         let damaged = |source| BackupError::Redis { place: place(), source };
-        let mut keyspace = Keyspace::new(limits);
+        let mut keyspace = Keyspace::at_start_of_log(limits);
         // The deadlines in the file are instants of Unix time. The first leader tells what time it is.
         let action = Action::SetUnixTime { offset: UnixOffset::default() };
         keyspace.apply(0, &Entry { at: Timestamp::ZERO, action });

@@ -54,6 +54,7 @@ impl Keyspace {
         let is_allowed = matches!(
             command,
             Command::Script(_)
+                | Command::Cluster(_)
                 | Command::Bound(BoundCommand::Release { .. })
                 | Command::List(ListCommand::EndWait { .. } | ListCommand::Settle { .. })
         );

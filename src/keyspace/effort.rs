@@ -47,7 +47,7 @@ impl Keyspace {
             }
             Action::Expire { session } => self.effort_of_end(*session),
             Action::Batch { session, requests, .. } => self.effort_of(*session, requests),
-            Action::Tick | Action::SetUnixTime { .. } => 1,
+            Action::Tick | Action::SetUnixTime { .. } | Action::Agree(_) => 1,
         }
     }
 
@@ -123,6 +123,7 @@ impl Reader<'_> {
             Command::Bound(BoundCommand::Exchange { fields, .. }) => fields.len(),
             Command::Bound(BoundCommand::SetField { .. })
             | Command::Bridge(_)
+            | Command::Cluster(_)
             | Command::Inspect(_)
             | Command::Counter(_)
             | Command::Expire(_)

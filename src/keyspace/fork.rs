@@ -16,6 +16,8 @@ impl Keyspace {
     #[must_use]
     pub fn fork(&self) -> Self {
         Self {
+            level: self.level,
+            shared: self.shared,
             limits: self.limits,
             now: self.now,
             offset: self.offset,

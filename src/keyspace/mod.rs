@@ -16,6 +16,7 @@ mod bridge;
 mod census;
 mod changes;
 mod chunks;
+mod cluster;
 #[cfg(test)]
 mod collection_tests;
 mod counter;
@@ -80,6 +81,7 @@ mod unconfirmed;
 mod value;
 mod wait;
 mod walk;
+mod write;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -89,6 +91,7 @@ use bytes::Bytes;
 use self::access::Writer;
 pub use self::answer::{Answer, ELEMENTS_MAX, too_many_elements};
 pub(crate) use self::changes::Change;
+pub(crate) use self::cluster::Shared;
 use self::deletions::Deletions;
 pub use self::grown::Grown;
 use self::interpreter::Rehearsal;
@@ -112,7 +115,7 @@ use self::value::{Record, Value};
 use self::wait::Waits;
 use crate::command::bridge::BridgeMark;
 use crate::command::entry::{Binding, DATABASES};
-use crate::command::{Action, Command, Entry, Operation, Reply, Request, Watched};
+use crate::command::{Action, Command, Entry, Level, Operation, Reply, Request, Watched};
 use crate::ids::{NodeId, SessionId, WaitId};
 use crate::time::{Timestamp, UnixOffset};
 
@@ -132,6 +135,9 @@ impl Default for Limits {
 /// The replicated data.
 #[derive(Debug)]
 pub struct Keyspace {
+    level: Level,
+    shared: Option<Shared>,
+    /// From `shared`, once the log has settings.
     limits: Limits,
     /// The replicated clock: the latest timestamp of all entries applied. Invariant: never goes back.
     now: Timestamp,
@@ -246,10 +252,12 @@ pub enum Event {
 }
 
 impl Keyspace {
-    /// Makes an empty keyspace.
+    /// Makes an empty keyspace at the newest feature level.
     #[must_use]
     pub fn new(limits: Limits) -> Self {
         Self {
+            level: Level::NEWEST,
+            shared: None,
             limits,
             now: Timestamp::ZERO,
             offset: None,
@@ -366,6 +374,10 @@ impl Keyspace {
             Action::Tick => Event::Nothing,
             Action::SetUnixTime { offset } => {
                 self.set_offset(*offset);
+                Event::Nothing
+            }
+            Action::Agree(agreement) => {
+                self.agree(agreement);
                 Event::Nothing
             }
         };
@@ -489,7 +501,10 @@ impl Keyspace {
             return too_many_elements();
         }
         self.revision = self.revision.saturating_add(1);
-        if let Some(error) = self.refusal_of_replica(&operation.command, effects) {
+        let refusal = self.refusal_of_level(&operation.command);
+        if let Some(error) =
+            refusal.or_else(|| self.refusal_of_replica(&operation.command, effects))
+        {
             return error.into();
         }
         let owner = session.and_then(|session| match operation.binding {
@@ -560,31 +575,5 @@ impl Keyspace {
                 served.push((id, reply));
             }
         }
-    }
-}
-
-impl Writer<'_> {
-    fn command(&mut self, command: &Command, effects: &mut Effects) -> Reply {
-        if !command.is_write() {
-            return self.reader().command(command);
-        }
-        Reply::from_result(match command {
-            Command::String(command) => self.string(command),
-            Command::Counter(command) => self.counter(command),
-            Command::Key(command) => self.key(command),
-            Command::Expire(command) => self.expire(command),
-            Command::Database(command) => self.database(command),
-            Command::Inspect(command) => self.inspect(command),
-            Command::Set(command) => self.set(command),
-            Command::Hash(command) => self.hash(command),
-            Command::List(command) => self.list(command, &mut effects.served),
-            Command::Bound(command) => self.bound(command, effects),
-            Command::SortedSet(command) => self.sorted_set(command),
-            Command::Script(command) => Ok(self.script(command, effects)),
-            Command::Bits(command) => self.bits(command),
-            Command::Sort(command) => self.sort(command),
-            Command::Stream(command) => self.stream(command),
-            Command::Bridge(_) => Err(crate::command::Error::Syntax),
-        })
     }
 }

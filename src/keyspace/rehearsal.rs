@@ -56,7 +56,8 @@ impl Keyspace {
             Action::Open { .. }
             | Action::Expire { .. }
             | Action::Tick
-            | Action::SetUnixTime { .. } => Arc::default(),
+            | Action::SetUnixTime { .. }
+            | Action::Agree(_) => Arc::default(),
         };
         let is_done = stopped.is_none();
         let rehearsed =
@@ -289,6 +290,10 @@ impl Calls for Called<'_> {
             Ok(command) => command,
             Err(error) => return Ok(error.into()),
         };
+        // Not as one of its writes: an older node could not read the entry.
+        if let Some(error) = self.keyspace.refusal_of_level(&command) {
+            return Ok(error.into());
+        }
         let is_write = command.is_write();
         if is_write && self.is_read_only {
             return Ok(refused("ERR Write commands are not allowed from read-only scripts."));

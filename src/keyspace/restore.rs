@@ -10,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use super::deadline::Deadline;
 use super::session::{Served, Session};
 use super::shards::{hash_of, hash_on};
-use super::snapshot::{FORMAT, Item, Kind, Part};
+use super::snapshot::{Item, Kind, Part};
 use super::sorted::SortedSet;
 use super::stakes::{Spot, Stake};
 use super::stream_parts::StreamParts;
@@ -19,12 +19,12 @@ use super::unconfirmed::{Held, HeldMember, Unconfirmed};
 use super::value::{Hash, List, Record, Set, Value};
 use super::{Keyspace, Limits};
 use crate::codec;
-use crate::command::Reply;
 use crate::command::arguments::parse_integer;
+use crate::command::{Level, Reply};
 use crate::ids::{SessionId, WaitId};
 use crate::time::Timestamp;
 
-/// The oldest format that can be read; see [`FORMAT`].
+/// The oldest format that can be read.
 const FORMAT_OLDEST: u16 = 1;
 
 /// Chunks that are no snapshot. Give up on it and ask for another.
@@ -51,6 +51,16 @@ pub enum Error {
     Incomplete {
         /// How many came.
         number: u64,
+    },
+    /// A later release has written it. Use that release.
+    #[error(
+        "the state is at feature level {level}, and quorate {} supports levels up to {}",
+        env!("CARGO_PKG_VERSION"),
+        Level::NEWEST
+    )]
+    TooNew {
+        /// Its feature level.
+        level: Level,
     },
 }
 
@@ -147,8 +157,11 @@ impl Restore {
     /// When it is no chunk of a snapshot, or not the next one. Further chunks are then refused too.
     pub fn feed(&mut self, chunk: &[u8]) -> Result<(), Error> {
         let number = self.chunks;
-        let result = codec::decode::<Vec<Item>>(chunk)
-            .map_err(|source| Error::Chunk { number, source })
+        let result = self
+            .check_level(chunk)
+            .and_then(|()| {
+                codec::decode::<Vec<Item>>(chunk).map_err(|source| Error::Chunk { number, source })
+            })
             .and_then(|items| {
                 let count = items.len() as u64;
                 items
@@ -164,6 +177,17 @@ impl Restore {
         self.chunks = self.chunks.saturating_add(1);
         self.digest = hash_on(self.digest, chunk);
         result
+    }
+
+    /// Looks at the format before the items behind it, which a later release may have added.
+    fn check_level(&self, chunk: &[u8]) -> Result<(), Error> {
+        // The number of items, the variant of the first one, and its first field.
+        match codec::decode_start::<(u64, u32, Level)>(chunk) {
+            Ok(((_, 0, level), _)) if self.state == State::Empty && level > Level::NEWEST => {
+                Err(Error::TooNew { level })
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
     }
 
     /// Gives the keyspace once all chunks have come.
@@ -205,9 +229,10 @@ impl Restore {
         if self.state == State::Started {
             return Err("starts twice");
         }
-        if !(FORMAT_OLDEST..=FORMAT).contains(&format) {
+        if format < FORMAT_OLDEST {
             return Err("is of another format");
         }
+        self.keyspace.level = Level::new(format).max(Level::V0_2);
         (self.keyspace.now, self.keyspace.revision) = (now, revision);
         self.state = State::Started;
         Ok(())
@@ -248,6 +273,10 @@ impl Restore {
                 self.hold(wait, (order, database, key), deadline, held)?;
             }
             Item::UnixTime { offset } => self.keyspace.offset = Some(offset),
+            Item::Shared(shared) => {
+                shared.in_effect.check().map_err(|_| "holds settings that cannot be used")?;
+                self.keyspace.put_shared(*shared);
+            }
             Item::Until => self.is_until = true,
             Item::Bridge(mark) => self.keyspace.bridge = Some(mark),
             Item::Script(body) => self.keyspace.scripts.keep(body),

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! chunk    codec version, items (a list, bincode)              about 1 MiB at most, unless one item is larger
-//! items    Start UnixTime?
+//! items    Start Shared? UnixTime?
 //!          Database (Until? (String | Collection Element*))* Stake*   sixteen times, by shards
 //!          where an Element is Integer, Member, Field, Expiring or Scored,
 //!          or those of a stream are History Block* (Group (Consumer Pending*)*)*
@@ -16,6 +16,9 @@
 //!          (Session (Batch Reply*)* Served*)*
 //! last     End with the number of chunks and items before it and the digest of those chunks
 //! ```
+//!
+//! The number of the format is the feature level of the state. Format 2 lacks `Shared`. Format 1 ends with `Served`, and all its
+//! deadlines are of the replicated clock; it is read as level 2.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -35,17 +38,13 @@ use super::text::Text;
 use super::unconfirmed::{AllUnconfirmed, Held, HeldMember, Unconfirmed};
 use super::value::{Record, Set, Value};
 use super::wait::Waits;
-use super::{Keyspace, Owner};
+use super::{Keyspace, Owner, Shared};
 use crate::codec;
 use crate::command::bridge::BridgeMark;
 use crate::command::list::End;
-use crate::command::{Reply, StreamId};
+use crate::command::{Level, Reply, StreamId};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::time::{Timestamp, UnixOffset};
-
-/// The number of the format described above. Format 1 ends with `Served`, and is read too: all its deadlines are of the replicated
-/// clock.
-pub(super) const FORMAT: u16 = 2;
 
 /// A chunk is closed when it has about so many bytes.
 pub(super) const CHUNK_MAX: usize = 1024 * 1024;
@@ -132,6 +131,8 @@ pub(super) enum Item {
     Pending { id: StreamId, given: Timestamp, deliveries: u64 },
     /// What the last step of a bridge to a Redis has left.
     Bridge(BridgeMark),
+    /// The shared settings.
+    Shared(Box<Shared>),
 }
 
 /// How a collection is kept.
@@ -155,6 +156,8 @@ pub(super) enum Part {
 /// The state at one instant. Cheap to take: it shares every shard with the keyspace until that is written.
 #[derive(Debug)]
 pub struct Snapshot {
+    level: Level,
+    shared: Option<Shared>,
     pub(super) now: Timestamp,
     pub(super) offset: Option<UnixOffset>,
     revision: u64,
@@ -176,6 +179,8 @@ impl Keyspace {
         let databases =
             homes.map(|(home, stakes)| (home.swapped, home.shards().to_vec(), stakes.clone()));
         Snapshot {
+            level: self.level,
+            shared: self.shared,
             now: self.now,
             offset: self.offset,
             revision: self.revision,
@@ -232,7 +237,8 @@ impl Snapshot {
     }
 
     fn items(&self) -> impl Iterator<Item = Item> + Send + use<'_> {
-        let start = Item::Start { format: FORMAT, now: self.now, revision: self.revision };
+        let start =
+            Item::Start { format: self.level.number(), now: self.now, revision: self.revision };
         let databases =
             (0_u8..).zip(&self.databases).flat_map(|(number, (swapped, shards, stakes))| {
                 let records = shards.iter().flat_map(|shard| shard.iter());
@@ -243,6 +249,7 @@ impl Snapshot {
         let deletions = part_items(Part::Deletions, || codec::encode(&self.deletions));
         let waits = part_items(Part::Waits, || codec::encode(&self.waits));
         std::iter::once(start)
+            .chain(self.shared.map(|shared| Item::Shared(Box::new(shared))))
             .chain(self.offset.map(|offset| Item::UnixTime { offset }))
             .chain(databases)
             .chain(deletions)
@@ -442,6 +449,7 @@ impl Item {
             | Self::UnixTime { .. }
             | Self::Until
             | Self::Bridge(_)
+            | Self::Shared(_)
             | Self::History { .. }
             | Self::Pending { .. }
             | Self::End { .. } => 0,

@@ -131,12 +131,13 @@ pub mod duration_text {
     /// # Errors
     /// When the text is no duration with a unit.
     pub fn deserialize<'de, D: Deserializer<'de>>(input: D) -> Result<Duration, D::Error> {
-        let text = String::deserialize(input)?;
-        humantime::parse_duration(&text).map_err(|e| {
-            de::Error::custom(format!(
-                "'{text}' is not a duration such as \"300ms\" or \"2s\": {e}"
-            ))
-        })
+        parse(&String::deserialize(input)?).map_err(de::Error::custom)
+    }
+
+    /// Reads a duration; the error says what is wrong with the text.
+    pub(crate) fn parse(text: &str) -> Result<Duration, String> {
+        humantime::parse_duration(text)
+            .map_err(|e| format!("'{text}' is not a duration such as \"300ms\" or \"2s\": {e}"))
     }
 }
 

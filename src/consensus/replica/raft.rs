@@ -64,6 +64,7 @@ impl fmt::Display for Proposal {
             Action::Expire { session } => write!(f, "expire {session}"),
             Action::Tick => f.write_str("tick"),
             Action::SetUnixTime { offset } => write!(f, "unix time {:+} ms", offset.as_millis()),
+            Action::Agree(agreement) => write!(f, "agreement at level {}", agreement.level),
         }
     }
 }

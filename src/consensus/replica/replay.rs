@@ -17,7 +17,7 @@ impl Store {
     /// When the snapshot cannot be read.
     pub fn snapshot(&self, limits: Limits) -> Result<(u64, Keyspace), Error> {
         let Some((meta, file)) = self.snapshots.newest() else {
-            return Ok((0, Keyspace::new(limits)));
+            return Ok((0, Keyspace::at_start_of_log(limits)));
         };
         let strange = |_| {
             let what = "a snapshot that this version does not know";

@@ -85,7 +85,7 @@ impl State {
     pub(crate) fn new(limits: Limits, pending: Pending, stand: Stand, time: ClusterTime) -> Self {
         Self {
             limits,
-            keyspace: RwLock::new(Keyspace::new(limits)),
+            keyspace: RwLock::new(Keyspace::at_start_of_log(limits)),
             position: Mutex::default(),
             applied: watch::Sender::new(0),
             sessions: watch::Sender::default(),

@@ -8,10 +8,11 @@ use bytes::Bytes;
 use crate::codec;
 use crate::command::entry::Binding;
 use crate::command::list::End;
+use crate::command::settings::Settings;
 use crate::command::{Action, Command, Entry, ListCommand, Operation, Request};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::keyspace::script::{Script, words};
-use crate::keyspace::snapshot::{CHUNK_MAX, FORMAT, Item, Kind};
+use crate::keyspace::snapshot::{CHUNK_MAX, Item, Kind};
 use crate::keyspace::stakes::Stake;
 use crate::keyspace::{Error, Keyspace, Limits, Owner, Restore};
 use crate::time::{Timestamp, UnixOffset};
@@ -101,7 +102,7 @@ fn damaged_snapshots_are_refused() {
 }
 
 fn snapshot_of(items: &[Item]) -> Result<Keyspace, Error> {
-    let start = Item::Start { format: FORMAT, now: Timestamp::ZERO, revision: 1 };
+    let start = Item::Start { format: 2, now: Timestamp::ZERO, revision: 1 };
     let chunk = codec::encode(&[&[start], items].concat());
     let digest = super::super::shards::hash_of(&chunk);
     let end = Item::End { chunks: 1, items: items.len() as u64 + 1, digest };
@@ -130,7 +131,7 @@ fn snapshots_that_make_no_sense_are_refused() {
         (vec![member], "a member of nothing"),
         (vec![Item::Batch { serial: 1, count: 0 }], "a batch of no session"),
         (vec![Item::Part(super::super::snapshot::Part::Waits)], "no waits"),
-        (vec![Item::Start { format: FORMAT, now: Timestamp::ZERO, revision: 1 }], "two starts"),
+        (vec![Item::Start { format: 2, now: Timestamp::ZERO, revision: 1 }], "two starts"),
         (vec![Item::Start { format: 99, now: Timestamp::ZERO, revision: 1 }], "another format"),
     ] {
         assert!(snapshot_of(&items).is_err(), "{what}");
@@ -224,7 +225,7 @@ const GOLDEN_FORMAT_1: usize = 18;
 
 /// A state with something of everything, made by entries alone.
 fn golden_state(requests: &[&str]) -> Keyspace {
-    let mut keyspace = Keyspace::new(Limits::default());
+    let mut keyspace = Keyspace::at_start_of_log(Limits::default());
     let mut at = 1_800_000_000_000;
     let mut apply = |index: u64, action: Action| {
         at += 1;
@@ -327,19 +328,23 @@ fn unix_time_and_the_kinds_of_deadlines_are_in_a_snapshot() {
     assert_eq!(codec::encode(&items)[..], golden, "these bytes never change");
 }
 
-/// `golden.txt` holds a snapshot chunk by chunk. Write it anew, on purpose and with another `FORMAT` if one was ever
-/// released, with `QUORATE_GOLDEN=write cargo test golden`.
+/// `golden.txt` holds a snapshot of each level, chunk by chunk. `QUORATE_GOLDEN=write cargo test golden` writes it anew.
 #[test]
 fn the_golden_snapshot_holds() {
     let path = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
     let path = path.join("src/keyspace/tests/golden.txt");
-    let taken = chunks(&golden_state(&GOLDEN));
-    let hex = |chunk: &Bytes| chunk.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-    let lines: String = taken.iter().map(|chunk| hex(chunk) + "\n").collect();
-    let text = format!("# Golden bytes of a snapshot, one chunk a line. See snapshot.rs.\n{lines}");
+    let mut raised = golden_state(&GOLDEN);
+    super::cluster::agree(&mut raised, Settings::default());
+    let mut text = "# Golden bytes of a snapshot, one chunk a line. See snapshot.rs.\n".to_owned();
+    for keyspace in [golden_state(&GOLDEN), raised] {
+        let taken = chunks(&keyspace);
+        let hex = |chunk: &Bytes| chunk.iter().map(|it| format!("{it:02x}")).collect::<String>();
+        text.push_str(&format!("# Level {}\n", keyspace.level()));
+        text.extend(taken.iter().map(|chunk| hex(chunk) + "\n"));
+        assert_eq!(chunks(&restore(&taken).unwrap()), taken);
+    }
     if std::env::var_os("QUORATE_GOLDEN").is_some() {
         std::fs::write(&path, &text).unwrap();
     }
     assert_eq!(std::fs::read_to_string(&path).unwrap(), text);
-    assert_eq!(chunks(&restore(&taken).unwrap()), taken);
 }

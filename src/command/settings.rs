@@ -1,0 +1,289 @@
+//! The settings that all nodes of a cluster share, as plain data.
+//!
+//! Owns their names, their text, and the relations between them. `keyspace/cluster.rs` keeps the values in effect. Invariant: a
+//! setting keeps its number for ever, because the number stands in logs and snapshots.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytesize::ByteSize;
+use serde::{Deserialize, Serialize};
+
+use crate::time::duration_text;
+
+/// One shared setting: a key of the `[cluster]` table.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum Setting {
+    /// How many nodes vote.
+    VotersTarget,
+    /// How long a voter may be silent until another node votes in its place.
+    VoterReplaceAfter,
+    /// How often the leader shows that it lives.
+    HeartbeatInterval,
+    /// The shortest silence after which a voter stands for election.
+    ElectionTimeoutMin,
+    /// The longest such silence.
+    ElectionTimeoutMax,
+    /// How long a process may be silent until its session ends.
+    SessionTimeout,
+    /// The longest key.
+    KeyMax,
+    /// The largest value.
+    ValueMax,
+}
+
+/// What the number of a setting counts.
+#[derive(Clone, Copy)]
+enum Unit {
+    Count,
+    Nanoseconds,
+    Bytes,
+}
+
+const MILLISECOND: u64 = 1_000_000;
+
+/// Each setting with its key, its unit and its default, in the order of the variants.
+const TABLE: [(Setting, &str, Unit, u64); 8] = [
+    (Setting::VotersTarget, "cluster.voters_target", Unit::Count, 3),
+    (
+        Setting::VoterReplaceAfter,
+        "cluster.voter_replace_after",
+        Unit::Nanoseconds,
+        10_000 * MILLISECOND,
+    ),
+    (Setting::HeartbeatInterval, "cluster.heartbeat_interval", Unit::Nanoseconds, 50 * MILLISECOND),
+    (
+        Setting::ElectionTimeoutMin,
+        "cluster.election_timeout_min",
+        Unit::Nanoseconds,
+        200 * MILLISECOND,
+    ),
+    (
+        Setting::ElectionTimeoutMax,
+        "cluster.election_timeout_max",
+        Unit::Nanoseconds,
+        400 * MILLISECOND,
+    ),
+    (Setting::SessionTimeout, "cluster.session_timeout", Unit::Nanoseconds, 2_000 * MILLISECOND),
+    (Setting::KeyMax, "cluster.key_max", Unit::Bytes, 64 << 10),
+    (Setting::ValueMax, "cluster.value_max", Unit::Bytes, 16 << 20),
+];
+
+impl Setting {
+    /// All settings.
+    pub fn all() -> impl Iterator<Item = Self> {
+        TABLE.iter().map(|(setting, ..)| *setting)
+    }
+
+    /// Its key in a configuration, such as `cluster.value_max`.
+    #[must_use]
+    pub const fn key(self) -> &'static str {
+        TABLE[self as usize].1
+    }
+
+    /// Its key without the table, such as `value_max`.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        self.key().trim_start_matches("cluster.")
+    }
+
+    /// Finds a setting by its key or its name, in any case.
+    #[must_use]
+    pub fn find(name: &str) -> Option<Self> {
+        Self::all()
+            .find(|it| [it.key(), it.name()].iter().any(|own| own.eq_ignore_ascii_case(name)))
+    }
+
+    /// Reads a value as it stands in a configuration.
+    ///
+    /// # Errors
+    /// When the text is no value of this setting's unit.
+    pub fn parse(self, text: &str) -> Result<u64, Mistake> {
+        let (value, allowed) = match TABLE[self as usize].2 {
+            Unit::Count => (text.parse().ok(), "a number"),
+            Unit::Nanoseconds => {
+                (duration_text::parse(text).ok().map(nanoseconds), "a duration such as 300ms or 2s")
+            }
+            Unit::Bytes => (text.parse().ok().map(|size: ByteSize| size.0), "a size such as 16MiB"),
+        };
+        value.ok_or_else(|| {
+            let found: String = text.chars().take(64).flat_map(char::escape_debug).collect();
+            Mistake::Range { key: self.key(), found: format!("'{found}'"), allowed }
+        })
+    }
+
+    /// Writes a value as text.
+    #[must_use]
+    pub fn show(self, value: u64) -> String {
+        match TABLE[self as usize].2 {
+            Unit::Count => value.to_string(),
+            Unit::Nanoseconds => format!("{:?}", Duration::from_nanos(value)),
+            // A rounded size would hide a small difference.
+            Unit::Bytes => match ByteSize(value).to_string() {
+                short if short.parse() == Ok(ByteSize(value)) => short,
+                _ => format!("{value} B"),
+            },
+        }
+    }
+}
+
+/// A duration as the value of a setting.
+pub(crate) fn nanoseconds(duration: Duration) -> u64 {
+    u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
+}
+
+/// A value for each shared setting: a count, nanoseconds or bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "BTreeMap<u8, u64>", into = "BTreeMap<u8, u64>")]
+pub struct Settings([u64; TABLE.len()]);
+
+impl Default for Settings {
+    fn default() -> Self {
+        Self(TABLE.map(|(.., default)| default))
+    }
+}
+
+/// Passes over settings of later releases. A setting that is missing has its default.
+impl From<BTreeMap<u8, u64>> for Settings {
+    fn from(values: BTreeMap<u8, u64>) -> Self {
+        Self(TABLE.map(|(it, .., default)| values.get(&(it as u8)).copied().unwrap_or(default)))
+    }
+}
+
+impl From<Settings> for BTreeMap<u8, u64> {
+    fn from(settings: Settings) -> Self {
+        (0..).zip(settings.0).collect()
+    }
+}
+
+impl Settings {
+    /// The value of a setting.
+    #[must_use]
+    pub const fn get(&self, setting: Setting) -> u64 {
+        self.0[setting as usize]
+    }
+
+    /// The value of a setting that is a duration.
+    #[must_use]
+    pub const fn duration(&self, setting: Setting) -> Duration {
+        Duration::from_nanos(self.get(setting))
+    }
+
+    /// The value of a setting that is a count or a size.
+    #[must_use]
+    pub fn count(&self, setting: Setting) -> usize {
+        usize::try_from(self.get(setting)).unwrap_or(usize::MAX)
+    }
+
+    /// The value of a setting as text.
+    #[must_use]
+    pub fn show(&self, setting: Setting) -> String {
+        setting.show(self.get(setting))
+    }
+
+    /// The same settings with some other values. They are not checked.
+    #[must_use]
+    pub fn with(mut self, changes: impl IntoIterator<Item = (Setting, u64)>) -> Self {
+        changes.into_iter().for_each(|(setting, value)| self.0[setting as usize] = value);
+        self
+    }
+
+    /// The settings whose value differs in `other`.
+    pub fn differences(self, other: Self) -> impl Iterator<Item = Setting> {
+        Setting::all().filter(move |setting| self.get(*setting) != other.get(*setting))
+    }
+
+    /// Checks each value, and the relations between them.
+    ///
+    /// # Errors
+    /// The first rule that is broken.
+    pub fn check(&self) -> Result<(), Mistake> {
+        use Setting::{
+            ElectionTimeoutMax as Longest, ElectionTimeoutMin as Shortest,
+            HeartbeatInterval as Heartbeat, KeyMax, SessionTimeout, ValueMax, VoterReplaceAfter,
+            VotersTarget,
+        };
+        let range = |setting: Setting, is_kept: fn(u64) -> bool, allowed| {
+            let mistake =
+                || Mistake::Range { key: setting.key(), found: self.show(setting), allowed };
+            is_kept(self.get(setting)).then_some(()).ok_or_else(mistake)
+        };
+        let relation = |one: Setting, rule, other: Setting, is_kept: fn(u64, u64) -> bool| {
+            let mistake = || Mistake::Relation {
+                key: one.key(),
+                found: self.show(one),
+                rule,
+                other: other.key(),
+                other_found: self.show(other),
+            };
+            is_kept(self.get(one), self.get(other)).then_some(()).ok_or_else(mistake)
+        };
+        range(VotersTarget, |count| [1, 3, 5].contains(&count), "1, 3 or 5")?;
+        range(Heartbeat, |time| time >= 5 * MILLISECOND, "at least 5ms")?;
+        relation(Heartbeat, "at most half of", Shortest, |one, other| one <= other / 2)?;
+        // The Raft engine counts whole milliseconds.
+        relation(Shortest, "less than", Longest, |a, b| a / MILLISECOND < b / MILLISECOND)?;
+        relation(SessionTimeout, "at least", Longest, |one, other| one >= other)?;
+        relation(VoterReplaceAfter, "at least", SessionTimeout, |one, other| one >= other)?;
+        relation(KeyMax, "at most", ValueMax, |one, other| one <= other)
+    }
+}
+
+/// Why shared settings cannot be used. Give up: choose other values.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Mistake {
+    /// A value that is never allowed.
+    #[error("{key} of {found} is not {allowed}")]
+    Range {
+        /// The key.
+        key: &'static str,
+        /// Its value.
+        found: String,
+        /// What it may be.
+        allowed: &'static str,
+    },
+    /// Two values that do not fit each other.
+    #[error("{key} of {found} must be {rule} {other} of {other_found}")]
+    Relation {
+        /// The key that is too large or too small.
+        key: &'static str,
+        /// Its value.
+        found: String,
+        /// How they must relate.
+        rule: &'static str,
+        /// The key that it is compared with.
+        other: &'static str,
+        /// Its value.
+        other_found: String,
+    },
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_value_survives_its_text() {
+        let settings = Settings::default().with([(Setting::KeyMax, 65_537)]);
+        for (number, setting) in Setting::all().enumerate() {
+            assert_eq!(setting as usize, number);
+            assert_eq!(Setting::find(&setting.name().to_uppercase()), Some(setting));
+            assert_eq!(setting.parse(&settings.show(setting)), Ok(settings.get(setting)));
+        }
+    }
+
+    #[test]
+    fn settings_of_a_later_release_are_passed_over() {
+        let read = Settings::from(BTreeMap::from([(0, 5), (200, 1)]));
+        assert_eq!(read, Settings::default().with([(Setting::VotersTarget, 5)]));
+    }
+
+    #[test]
+    fn election_times_must_differ_by_a_whole_millisecond() {
+        let longest = (Setting::ElectionTimeoutMax, 200 * MILLISECOND + 1);
+        let error = Settings::default().with([longest]).check().unwrap_err().to_string();
+        assert!(error.contains("must be less than cluster.election_timeout_max"), "{error}");
+    }
+}

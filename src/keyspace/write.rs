@@ -1,0 +1,34 @@
+//! Sends a command that may write to the file of its type.
+//!
+//! Owns nothing else; `read.rs` does the same for reads. Invariant: an error of a command is its reply.
+
+use super::Effects;
+use super::access::Writer;
+use crate::command::{Command, Reply};
+
+impl Writer<'_> {
+    pub(super) fn command(&mut self, command: &Command, effects: &mut Effects) -> Reply {
+        if !command.is_write() {
+            return self.reader().command(command);
+        }
+        Reply::from_result(match command {
+            Command::String(command) => self.string(command),
+            Command::Counter(command) => self.counter(command),
+            Command::Key(command) => self.key(command),
+            Command::Expire(command) => self.expire(command),
+            Command::Database(command) => self.database(command),
+            Command::Inspect(command) => self.inspect(command),
+            Command::Set(command) => self.set(command),
+            Command::Hash(command) => self.hash(command),
+            Command::List(command) => self.list(command, &mut effects.served),
+            Command::Bound(command) => self.bound(command, effects),
+            Command::SortedSet(command) => self.sorted_set(command),
+            Command::Script(command) => Ok(self.script(command, effects)),
+            Command::Bits(command) => self.bits(command),
+            Command::Sort(command) => self.sort(command),
+            Command::Stream(command) => self.stream(command),
+            Command::Cluster(command) => self.keyspace.cluster(command),
+            Command::Bridge(_) => Err(crate::command::Error::Syntax),
+        })
+    }
+}
