@@ -23,7 +23,7 @@ CASES = [
     ("leader", ("SET", "key", VALUE), 16, 0.6),
     ("leader", ("PUBLISH", "news", VALUE), 16, 0.6),
     ("follower", ("SET", "key", VALUE), 1, 6.5),
-    ("follower", ("GET", "key"), 1, 1),
+    ("follower", ("GET", "key"), 1, 3),
 ]
 
 

@@ -90,6 +90,9 @@ pub struct Config {
     /// How many bytes of frames for observers are kept ready, once for all of them. Default 8 MiB. Raised: more memory.
     /// Lowered: slow observers are read for from the log, which costs the processor more.
     pub relay_bytes: ByteSize,
+    /// Whether this node, while it leads, answers reads on a lease. Default true. A lease assumes that this machine's clock does not
+    /// stand still while the others go on. False: each read asks a majority, and no clock matters.
+    pub leader_lease: bool,
 }
 
 impl Default for Config {
@@ -107,6 +110,7 @@ impl Default for Config {
             followers_of_leader_max: 2,
             relay_pause: Duration::from_millis(2),
             relay_bytes: ByteSize::mib(8),
+            leader_lease: true,
         }
     }
 }

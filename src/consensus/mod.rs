@@ -178,7 +178,6 @@ impl Consensus {
             state,
             yield_promise: YieldPromise::default(),
             lease: Lease::default(),
-            granted: Mutex::default(),
             rng: Mutex::new(StdRng::from_seed(parts.rng_seed)),
         };
         let requests = Requests {

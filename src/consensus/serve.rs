@@ -91,8 +91,9 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
         Call::Dead { session, is_durable } => deaths::take(shared, session, is_durable).await,
         Call::Survey => survey::survey(shared, None).await,
         Call::Yield { to, next } => survey::survey(shared, Some((to, next))).await,
-        Call::ReadIndex { node, vote } => read_index::answer(shared, node, vote).await,
-        Call::Lease { node, vote } => read_index::answer_with_lease(shared, node, vote).await,
+        Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
+            read_index::answer(shared, node, vote).await
+        }
         Call::GivenVote => shared.tell_vote().await,
         Call::Clock => Answer::Clock { unix: shared.clock.now() },
         Call::Ready { node, index } => showing::answer(shared, node, index).await,
@@ -114,7 +115,6 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
             Answer::Refused { reason: "back for too short a time to vote".to_owned() }
         }
         Call::Vote(mut request) => {
-            let _recall = shared.links.acks.recall(Some(request.vote.leader_id.node_id)).await;
             // A leader can have called for an election in the next term only.
             let own = shared.log.vote().map_or(0, |vote| vote.leader_id.term);
             request.leadership_transfer &= request.vote.leader_id.term > own;

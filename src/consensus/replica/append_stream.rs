@@ -2,10 +2,9 @@
 //!
 //! Owns how many AppendEntries are under way, and the way of their answers to the engine. What is sent when is up to `outbox.rs`.
 //! Invariants: at most `appends_in_flight_max` are under way, since unbounded pipelining starves batching; and what is held back
-//! leaves after [`HELD_MAX`], or as soon after that as the stream has room and waits for no holder of a lease.
+//! leaves after [`HELD_MAX`], or as soon after that as the stream has room.
 
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,7 +25,6 @@ pub(super) type AppendResult = Result<StreamAppendResult<Types>, RpcError>;
 
 /// One stream of AppendEntries under way.
 pub(super) struct AppendStream<S> {
-    links: Arc<Links>,
     outbox: Outbox,
     /// What goes before all of the input.
     first: Option<AppendEntriesRequest<Types>>,
@@ -54,7 +52,7 @@ pub(super) fn unreachable(error: &(impl std::error::Error + 'static)) -> RpcErro
 
 impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> AppendStream<S> {
     pub(super) fn new(
-        links: Arc<Links>,
+        links: &Links,
         outbox: Outbox,
         (first, input): (AppendEntriesRequest<Types>, S),
         (sender, receiver): (FrameSender, FrameReceiver),
@@ -62,7 +60,7 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
         let (first, input) = (Some(first), Some(input));
         let most = links.config.appends_in_flight_max.max(1);
         let patience = Box::pin(sleep(Duration::ZERO));
-        Self { links, outbox, first, input, sender, receiver, under_way: 0, most, patience }
+        Self { outbox, first, input, sender, receiver, under_way: 0, most, patience }
     }
 
     /// The results, until openraft has nothing more to send and all is answered, or something fails.
@@ -108,7 +106,6 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
                     let result = decoded.map_err(|error| unreachable(&error))?;
                     if let Ok(Some(id)) = result {
                         self.outbox.acknowledged(id);
-                        self.links.acks.wait_for_holders(id).await;
                     }
                     return Ok(Some(result));
                 }

@@ -1,7 +1,7 @@
 //! Leases on reads: for a while after a majority has told its votes, the leader answers reads without asking again.
 //!
-//! Owns how long that is, also for the lease that a leader grants to a follower; see `acks`. `requests::read_index` asks the voters, and
-//! `requests::lease` uses the leases. Invariant: while a lease holds, no other node can lead.
+//! Owns how long that is. `requests::read_index` asks the voters, and `requests::lease` uses the lease.
+//! Invariant: while a lease holds, no other node can lead.
 //!
 //! Why that is so: a voter votes for nobody else for `election_max` after the last word of its leader. openraft sees to that, and
 //! `restart` after a restart. With its vote a voter tells how much of that time is left. The leader counts it from before it asked, and
@@ -13,7 +13,6 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 use super::raft::Vote;
-use crate::time::Timestamp;
 
 /// A node uses this part of what others promise: it is safe while no clock runs five times as fast as another.
 const PART: u32 = 5;
@@ -84,34 +83,5 @@ impl Lease {
     /// Gives up the lease, and any other under this vote.
     pub(crate) fn renounce(&self, vote: Option<Vote>) {
         *self.0.lock() = Inner { held: None, renounced: vote };
-    }
-}
-
-/// A lease that the leader has granted to this node.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Granted {
-    asked: Begun,
-    time: Duration,
-    /// The leader's clock when it answered.
-    at: Timestamp,
-}
-
-impl Granted {
-    /// For how long a follower uses a lease of which the leader has promised so much.
-    pub(crate) fn time(promised: Duration) -> Duration {
-        promised / PART
-    }
-
-    /// Counts from before the question left.
-    pub(crate) fn new(asked: Begun, promised: Duration, at: Timestamp) -> Self {
-        Self { asked, time: Self::time(promised), at }
-    }
-
-    /// The leader's clock, if the lease holds and has held since it was asked for. It is rounded up: a read that finds a key's time
-    /// passed asks the log.
-    pub(crate) fn clock(&self, now: Begun) -> Option<Timestamp> {
-        let age = now.at.saturating_sub(self.asked.at);
-        let holds = age < self.time && now.footing == self.asked.footing;
-        holds.then(|| self.at.saturating_add(age + Duration::from_millis(1)))
     }
 }

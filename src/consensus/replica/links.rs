@@ -106,7 +106,7 @@ impl Links {
         Peer { id: Some(node), address: address.unwrap_or(placement.address) }
     }
 
-    /// Tells whether a peer can commit entries itself and grant leases. During a rolling upgrade it may not.
+    /// Tells whether a peer can commit entries itself. During a rolling upgrade it may not.
     pub(crate) fn knows_shortcuts(&self, peer: &Peer) -> bool {
         self.transport.version(peer).is_some_and(|version| version >= SHORTCUTS_SINCE)
     }

@@ -153,15 +153,12 @@ impl Outbox {
         let Some(last) = request.entries.last().map(RaftEntry::log_id) else {
             return vec![frame];
         };
-        let is_holder = self.links.acks.is_holder(self.follower);
-        if is_holder {
-            self.awaited = last.index();
-        } else if let Some(entry) = request.entries.iter().rfind(|entry| self.is_awaited(entry)) {
+        if let Some(entry) = request.entries.iter().rfind(|entry| self.is_awaited(entry)) {
             self.awaited = entry.index();
         }
         // Reads elsewhere wait for a delegated entry, so only those are delegated that the follower's own clients wait for.
         let is_own = |entry| self.origin(entry) == Some(self.follower);
-        let is_urgent = is_holder || request.entries.iter().any(is_own);
+        let is_urgent = request.entries.iter().any(is_own);
         if is_urgent && last.index() > self.told && self.delegate(last) {
             (self.told, self.delegated) = (last.index(), Some(last));
             return vec![COMMIT_NEXT, frame];
@@ -186,7 +183,7 @@ impl Outbox {
     fn delegate(&self, id: LogId) -> bool {
         let is_pair = self.voters().is_some_and(|voters| voters <= 3);
         let is_here = !self.links.log().is_durable() && self.state.votes(id.leader_id.node_id);
-        self.can_commit && is_pair && is_here && self.links.acks.delegate(self.follower, id)
+        self.can_commit && is_pair && is_here && self.links.acks.delegate(id)
     }
 
     /// Tells whether more entries are likely to follow these soon, and the others commit them without this follower.
@@ -198,10 +195,7 @@ impl Outbox {
         let is_of_other = |entry| self.origin(entry).is_some_and(|node| node != leader);
         let is_spare =
             || self.is_spare || self.voters() == Some(3) && request.entries.iter().all(is_of_other);
-        is_quick
-            && is_spare()
-            && !request.entries.iter().any(|entry| self.is_awaited(entry))
-            && !self.links.acks.is_holder(self.follower)
+        is_quick && is_spare() && !request.entries.iter().any(|entry| self.is_awaited(entry))
     }
 
     /// The node whose clients have asked for an entry.

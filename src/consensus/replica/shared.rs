@@ -16,7 +16,7 @@ use rand::Rng;
 use rand::rngs::StdRng;
 
 use super::engine::{Engines, Raft};
-use super::lease::{Begun, Granted, Lease};
+use super::lease::{Begun, Lease};
 use super::links::Links;
 use super::log::LogStore;
 use super::raft::{LogId, StoredMembership};
@@ -42,8 +42,6 @@ pub(crate) struct Replica {
     pub(crate) state: Arc<State>,
     pub(crate) yield_promise: YieldPromise,
     pub(crate) lease: Lease,
-    /// The last lease that a leader has granted to this node.
-    pub(crate) granted: Mutex<Option<Granted>>,
     pub(crate) rng: Mutex<StdRng>,
 }
 

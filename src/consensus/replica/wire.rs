@@ -18,7 +18,7 @@ use crate::command::Request;
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
 use crate::time::Timestamp;
 
-/// The first version of the protocol that has [`COMMIT_NEXT`] and [`Call::Lease`].
+/// The first version of the protocol that has [`COMMIT_NEXT`].
 pub(crate) const SHORTCUTS_SINCE: u16 = 3;
 
 /// A frame among a leader's AppendEntries: the entries of the next one are committed as soon as the follower has them.
@@ -65,7 +65,7 @@ pub(crate) enum Call {
     Ready { node: NodeId, index: u64 },
     /// End the script that you run.
     KillScript,
-    /// As `ReadIndex`, and more reads will follow: commit nothing without me for a while.
+    /// As `ReadIndex`. Release 0.2.0 asks for a lease with it, and gets none.
     Lease { node: NodeId, vote: Option<Vote> },
 }
 
@@ -110,7 +110,7 @@ pub(crate) enum Answer {
     Clock {
         unix: Timestamp,
     },
-    /// A read index, and for how long the leader commits nothing that the asker lacks.
+    /// A read index with a lease. Only release 0.2.0 sends it, to those who ask for one.
     Leased {
         index: u64,
         at: Timestamp,

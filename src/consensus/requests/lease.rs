@@ -1,4 +1,4 @@
-//! Reads on a lease: the leader's own, or one that it has granted to a follower.
+//! Reads on the leader's lease.
 //!
 //! Owns the confirmation of a read by it, its renewal, and what a voter promises. `replica::lease` says why no such read is stale.
 //!
@@ -41,24 +41,9 @@ impl Requests {
         }
     }
 
-    /// For how long a leader commits nothing without a follower that it has granted a lease.
-    pub(super) fn grant_time(&self) -> Duration {
-        self.timing.heartbeat / 2
-    }
-
-    /// Confirms a read at a follower that holds a lease. All that is committed is in its log then, so it must have applied all of that.
-    fn confirm_by_grant(&self) -> Option<Timestamp> {
-        let granted = (*self.granted.lock())?;
-        let has_all = self.log.last_index() <= self.state.applied_index();
-        // Behind the look at the log: a lease that holds by now held then.
-        granted.clock(self.stand()).filter(|_| has_all && !self.yield_promise.is_bound())
-    }
-
     /// Confirms a read of this node's state at once, if it has a lease. Gives the leader's clock.
     pub(crate) async fn confirm_by_lease(&self) -> Option<Timestamp> {
-        if self.held_lease().is_none() {
-            return self.confirm_by_grant();
-        }
+        self.held_lease()?;
         self.settle_unix_time().await;
         // Before the index, which then knows of all that was put off by then.
         let at = self.state.stamp();

@@ -94,26 +94,6 @@ pub(crate) async fn answer(shared: &Requests, asker: NodeId, vote: Option<Vote>)
     }
 }
 
-/// Answers a follower that also asks for a lease. It gets one if no majority can do without both it and this leader.
-pub(crate) async fn answer_with_lease(
-    shared: &Requests,
-    asker: NodeId,
-    vote: Option<Vote>,
-) -> Answer {
-    let holds_for = shared.grant_time();
-    // Before the look at the engine, which then knows of every vote that did not wait for this lease.
-    let is_granted = shared.is_leader()
-        && shared.links.acks.grant(asker, holds_for)
-        && shared.footing().await.is_some_and(|footing| {
-            footing.needs_followers(shared.node) && footing.is_with(shared.node, asker, vote)
-        });
-    let answer = answer(shared, asker, vote).await;
-    if is_granted && let Answer::ReadIndex { index, at } = answer {
-        return Answer::Leased { index, at, holds_for };
-    }
-    answer
-}
-
 /// What a leader stands on.
 #[derive(Debug)]
 struct Footing {
@@ -137,11 +117,6 @@ impl Footing {
     fn is_majority(&self, nodes: &BTreeSet<NodeId>) -> bool {
         let has = |voters: &BTreeSet<_>| nodes.intersection(voters).count() > voters.len() / 2;
         self.configs.iter().all(has)
-    }
-
-    /// Tells whether the leader commits nothing alone, and will not before a follower has acknowledged another change of the voters.
-    fn needs_followers(&self, leader: NodeId) -> bool {
-        self.configs.len() == 1 && !self.is_majority(&BTreeSet::from([leader]))
     }
 
     /// Tells whether the leader and a node that had this vote when it asked are a majority.
@@ -201,7 +176,8 @@ impl Requests {
             }
         }
         // A leader that was removed has another one lead soon, of its own accord.
-        if footing.configs.iter().all(|voters| voters.contains(&self.node)) {
+        let stays = footing.configs.iter().all(|voters| voters.contains(&self.node));
+        if stays && self.config.leader_lease {
             self.lease.take(begun, footing.vote, footing.committed, promised);
         }
         Some(footing.committed)
@@ -232,13 +208,6 @@ mod tests {
     fn footing(configs: &[&[u64]]) -> Footing {
         let vote = Vote::new_committed(1, NodeId::from_random(1));
         Footing { vote, committed: 1, configs: configs.iter().map(|ids| set(ids)).collect() }
-    }
-
-    #[test]
-    fn a_leader_that_is_alone_or_may_be_soon_needs_no_followers() {
-        let needs = |configs| footing(configs).needs_followers(NodeId::from_random(1));
-        assert!(needs(&[&[1, 2]]) && needs(&[&[1, 2, 3]]));
-        assert!(!needs(&[&[1]]) && !needs(&[&[1, 2], &[1]]) && !needs(&[&[1, 2, 3], &[1]]));
     }
 
     #[test]

@@ -13,7 +13,6 @@ use tokio::time::{Instant, sleep, timeout};
 use super::read_index;
 use super::shared::Requests;
 use crate::consensus::error::Error;
-use crate::consensus::replica::lease::Granted;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::time::Timestamp;
 
@@ -36,9 +35,6 @@ pub(crate) struct Reading {
 /// Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Reading>) {
     let mut waiting = Vec::new();
-    let lease_time = Granted::time(shared.grant_time());
-    // When the last question left, if its answer came well within the time of a lease.
-    let mut last_quick: Option<Instant> = None;
     loop {
         if waiting.is_empty() && inbox.recv_many(&mut waiting, SHARED_MAX).await == 0 {
             return;
@@ -48,10 +44,7 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Reading
         }
         // Those who come meanwhile share the next question.
         let mut later = Vec::new();
-        let asked = Instant::now();
-        // A lease makes writes wait for this node. It is worth that only if more reads come before it is over.
-        let wants_lease = last_quick.is_some_and(|last| asked - last <= lease_time * 2);
-        let mut question = pin!(ask(&shared, wants_lease));
+        let mut question = pin!(ask(&shared));
         let at = loop {
             match timeout(TICK, &mut question).await {
                 Ok(at) => break at,
@@ -66,7 +59,6 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Reading
                 }
             }
         };
-        last_quick = at.map(|_| asked).filter(|_| asked.elapsed() < lease_time);
         if let Some(at) = at {
             for reading in waiting.drain(..) {
                 // A caller that went away needs no answer.
@@ -91,21 +83,14 @@ fn refuse_late(waiting: &mut Vec<Reading>) {
 }
 
 /// Asks the leader how far the state must be, and waits until it is. Gives the leader's clock.
-async fn ask(shared: &Requests, wants_lease: bool) -> Option<Timestamp> {
-    let begun = shared.stand();
+async fn ask(shared: &Requests) -> Option<Timestamp> {
     let (leader, placement) = shared.leader()?;
     let question = async {
         if leader == shared.node {
             return Some(read_index::answer(shared, leader, None).await);
         }
         let peer = shared.links.peer(leader, &placement);
-        let (node, vote) = (shared.node, shared.given_vote());
-        let is_pair = || shared.votes() && shared.voters().len() <= 3;
-        let call = if wants_lease && is_pair() && shared.links.knows_shortcuts(&peer) {
-            Call::Lease { node, vote }
-        } else {
-            Call::ReadIndex { node, vote }
-        };
+        let call = Call::ReadIndex { node: shared.node, vote: shared.given_vote() };
         shared.links.call(&peer, &call, QUESTION_MAX).await.ok()
     };
     let answered = tokio::select! {
@@ -113,14 +98,11 @@ async fn ask(shared: &Requests, wants_lease: bool) -> Option<Timestamp> {
         // The one that was asked leads no longer, and may not even live.
         () = shared.other_leader(leader) => return None,
     };
-    let (Answer::ReadIndex { index, at } | Answer::Leased { index, at, .. }) = answered else {
+    let Answer::ReadIndex { index, at } = answered else {
         return None;
     };
     if index < shared.state.long.unasked() {
         return None;
-    }
-    if let Answer::Leased { holds_for, .. } = answered {
-        *shared.granted.lock() = Some(Granted::new(begun, holds_for, at));
     }
     let mut applied = shared.state.applied();
     let reached = applied.wait_for(|applied| *applied >= index);

@@ -110,9 +110,6 @@ pub(crate) async fn run(shared: Arc<Survival>) {
             *known = now;
             is_new
         });
-        for (_, node, _) in dead.iter().filter(|(.., is_durable)| !is_durable) {
-            shared.links.acks.release(*node);
-        }
         succeed(&shared, &dead, &mut tried).await;
         for (session, _, is_durable) in dead {
             let is_leader = shared.is_leader();

@@ -190,8 +190,6 @@ impl Survival {
         }
         self.engines.gate.lock().close();
         self.state.stand.tell(|| Seen::EngineStopped);
-        // The next engine may commit without those who hold a lease of this one.
-        drop(self.links.acks.recall(None).await);
         raft.metrics().borrow_watched().current_term
     }
 

@@ -122,3 +122,16 @@ async fn only_an_election_in_the_next_term_goes_by_the_word_of_a_leader() {
     assert!(!ask(own.leader_id.term).await, "the leader of this term has called for nothing");
     assert!(ask(own.leader_id.term + 1).await);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_follower_answers_no_read_without_its_leader() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network).await;
+    let follower = nodes.iter().find(|node| !leads(node)).unwrap();
+    for _ in 0..10 {
+        read(follower, "f").await;
+    }
+    network.isolate(place(follower));
+    let deadline = Instant::now() + Duration::from_millis(100);
+    assert_eq!(follower.consensus.confirm_read_by(deadline).await, Err(Error::TryAgain));
+}

@@ -3,7 +3,6 @@
 //! Owns the scenarios; each drives the public face of the room. Invariant: every wait has a deadline.
 
 mod append;
-mod grants;
 mod intake;
 mod lease;
 mod observers;

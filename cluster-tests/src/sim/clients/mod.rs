@@ -102,8 +102,8 @@ impl Client {
         }
     }
 
-    /// Uses the registers without a pause now and then, at the same time in all processes. That makes followers hold leases, and
-    /// entries wait for company.
+    /// Uses the registers without a pause now and then, at the same time in all processes. That makes a leader send entries
+    /// in groups.
     async fn rush(mut self, node: Node) {
         node.ready().await;
         while !self.is_over() {
