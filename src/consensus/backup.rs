@@ -247,9 +247,14 @@ impl Consensus {
             return Err(Error::Fatal(what.to_owned()));
         }
         let Backup { index, keyspace } = backup;
+        // No log has opened a session before index 2: this is the file of a Redis.
+        if index <= 1 {
+            shared.features.found();
+        }
         let last = foreign_id(shared.node, index);
         let formation = FormationId::first(shared.draw());
         shared.rebase(Basis::Given { last, keyspace: Box::new(keyspace) }, formation).await?;
+        shared.tell_terms();
         tracing::info!(%formation, index, "formed a cluster with the state of a backup");
         Ok(())
     }

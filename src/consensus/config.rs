@@ -8,6 +8,7 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 
+use crate::command::settings::{Setting, Settings, nanoseconds};
 use crate::time::duration_text;
 
 /// Times that must be equal on all nodes. Relations: `heartbeat` < `election_min` < `election_max`.
@@ -34,6 +35,37 @@ impl Default for Timing {
     }
 }
 
+impl Timing {
+    pub(crate) const fn of(settings: &Settings) -> Self {
+        Self {
+            heartbeat: settings.duration(Setting::HeartbeatInterval),
+            election_min: settings.duration(Setting::ElectionTimeoutMin),
+            election_max: settings.duration(Setting::ElectionTimeoutMax),
+            session_timeout: settings.duration(Setting::SessionTimeout),
+        }
+    }
+
+    /// Tells whether an engine that was started with these times has those of `other`.
+    pub(crate) fn is_for_engine(&self, other: &Self) -> bool {
+        *other == Self { session_timeout: other.session_timeout, ..*self }
+    }
+}
+
+/// The shared settings that these parts stand for.
+pub(super) fn settings(timing: &Timing, voting: &Voting, value_max: u64) -> Settings {
+    let key_max = Settings::default().get(Setting::KeyMax).min(value_max);
+    Settings::default().with([
+        (Setting::VotersTarget, voting.target as u64),
+        (Setting::VoterReplaceAfter, nanoseconds(voting.replace_after)),
+        (Setting::HeartbeatInterval, nanoseconds(timing.heartbeat)),
+        (Setting::ElectionTimeoutMin, nanoseconds(timing.election_min)),
+        (Setting::ElectionTimeoutMax, nanoseconds(timing.election_max)),
+        (Setting::SessionTimeout, nanoseconds(timing.session_timeout)),
+        (Setting::KeyMax, key_max),
+        (Setting::ValueMax, value_max),
+    ])
+}
+
 /// Who shall vote; equal on all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Voting {
@@ -41,6 +73,13 @@ pub struct Voting {
     pub target: usize,
     /// How long a voter may be silent until another takes its place.
     pub replace_after: Duration,
+}
+
+impl Voting {
+    pub(crate) fn of(settings: &Settings) -> Self {
+        let replace_after = settings.duration(Setting::VoterReplaceAfter);
+        Self { target: settings.count(Setting::VotersTarget), replace_after }
+    }
 }
 
 impl Default for Voting {

@@ -15,6 +15,7 @@ mod asking;
 mod backup;
 mod config;
 mod error;
+mod features;
 mod observers;
 mod replica;
 mod requests;
@@ -45,19 +46,23 @@ pub use self::error::Error;
 pub use self::observers::lag::Lag;
 use self::observers::shared::Observers;
 use self::replica::cluster_time::ClusterTime;
-use self::replica::engine::{self, Engines};
+use self::replica::engine::Engines;
 use self::replica::lease::Lease;
 use self::replica::links::Links;
 pub(crate) use self::replica::recorder::Recorder;
-use self::replica::restart::VoteGate;
+use self::replica::restart::{PROMISE_MAX, VoteGate};
+use self::replica::settings::Followed;
+pub(crate) use self::replica::settings::{Own, as_compared};
 use self::replica::shared::Replica;
 use self::replica::state::State;
 pub use self::replica::state::{SessionPeer, SessionPeers};
 pub use self::replica::store::Store;
+use self::replica::unreadable::Unreadable;
 pub use self::replica::witness;
 use self::replica::yield_promise::YieldPromise;
 use self::requests::ahead::Order;
 pub use self::requests::ahead::Settings as ScriptSettings;
+use self::requests::features::Features;
 use self::requests::index_queue::IndexQueue;
 use self::requests::reads::Reading;
 use self::requests::session_clocks::SessionClocks;
@@ -83,11 +88,16 @@ use self::tasks::Inboxes;
 use self::voters::leave;
 pub use self::voters::memory::LastDecision;
 use self::voters::shared::Voters;
+use crate::command::Level;
+use crate::command::cluster::Capacity;
 use crate::host::Host;
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
 use crate::keyspace::Limits;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{Inbound, Transport};
+
+/// How long all members must support a feature level before an upgraded cluster rises to it by itself.
+pub(crate) const LEVEL_WAIT: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// What consensus is assembled from.
 #[derive(Debug)]
@@ -138,6 +148,32 @@ impl std::fmt::Debug for Consensus {
     }
 }
 
+impl Own {
+    /// What the public parts of consensus stand for.
+    fn of(timing: &Timing, voting: &Voting, limits: Limits, submission_max: usize) -> Self {
+        Self {
+            configured: config::settings(timing, voting, limits.value_max),
+            capacity: Capacity { value_max: submission_max as u64 },
+            supported: Level::NEWEST,
+            allowed: Level::NEWEST,
+            wait: LEVEL_WAIT,
+        }
+    }
+}
+
+/// The settings with which a node starts, and for how long it keeps the promises of the process before it.
+fn resume(log: &replica::log::LogStore, own: &Own) -> (Followed, VoteGate) {
+    let configured = Followed::new(own.configured);
+    match (log.is_used(), log.settings().filter(Followed::is_valid)) {
+        (false, _) => (configured, VoteGate::new(Duration::ZERO)),
+        (true, Some(stored)) => (stored, VoteGate::new(PROMISE_MAX)),
+        // Release 0.2.0 promises as much as it is configured to.
+        (true, None) => {
+            (configured, VoteGate::new(Timing::of(&own.configured).election_max.max(PROMISE_MAX)))
+        }
+    }
+}
+
 impl Consensus {
     /// Starts this node's part, outside of any cluster yet: see [`Consensus::form_alone`] and
     /// [`Consensus::step_towards_cluster`].
@@ -145,8 +181,13 @@ impl Consensus {
     /// # Errors
     /// [`Error::Fatal`] when the engine refuses the configuration.
     pub async fn start(parts: Parts) -> Result<Self, Error> {
-        let Parts { config, timing, voting, limits, store, placement, transport, clock, .. } =
-            parts;
+        let own = Own::of(&parts.timing, &parts.voting, parts.limits, parts.submission_max);
+        Self::start_with(parts, own).await
+    }
+
+    /// The same with all that a node brings to its cluster, in place of the times, voters and limits in `parts`.
+    pub(crate) async fn start_with(parts: Parts, own: Own) -> Result<Self, Error> {
+        let Parts { config, store, placement, transport, clock, .. } = parts;
         let Store { node, log, snapshots } = store;
         if let Some(witness) = parts.witness {
             let stored = snapshots.newest().and_then(|(meta, _)| meta.last_log_id);
@@ -156,17 +197,17 @@ impl Consensus {
         let (outbox, notices) = notices::channel();
         let pending = Pending::new(node, clients.clone(), parts.submission_max, outbox);
         let time = ClusterTime::new(clock.clone(), log.last_index());
-        let state = Arc::new(State::new(limits, pending, log.stand(), time));
+        let (followed, gate) = resume(&log, &own);
+        let state = Arc::new(State::new(followed, pending, log.stand(), time));
         let links = Arc::new(Links::new(transport, config.clone(), parts.host, log.clone()));
-        let gate = VoteGate::new(log.is_used(), timing.election_max);
-        let engines = Engines::new(engine::settings(&config, &timing)?);
+        let engines = Engines::new(Timing::of(&followed.in_effect));
         let raft = engines.start(node, &links, &log, &snapshots, &state).await?;
         let (submissions, queue) = mpsc::channel(config.queue_max.max(1));
         let (readings, inbox) = mpsc::channel(config.queue_max.max(1));
         let (read_indexes, askers) = IndexQueue::new();
         let replica = Replica {
             config,
-            timing,
+            own,
             node,
             placement,
             clock,
@@ -178,19 +219,27 @@ impl Consensus {
             state,
             yield_promise: YieldPromise::default(),
             lease: Lease::default(),
+            gate,
+            unreadable: Unreadable::default(),
             rng: Mutex::new(StdRng::from_seed(parts.rng_seed)),
         };
+        replica.tell_terms();
+        // Alone, it is the only one that could elect another leader.
+        if replica.voters().iter().any(|voter| *voter != node) {
+            replica.gate.hold(replica.raft());
+        }
         let requests = Requests {
             below: Arc::new(Observers::new(Arc::new(replica))),
             session_clocks: SessionClocks::default(),
             clients,
             read_indexes,
             order: Order::default(),
+            features: Features::default(),
+            unreadable_batch: Mutex::default(),
             renewed: Mutex::new(Instant::now()),
             submission_max: parts.submission_max,
         };
-        let voters = Voters::new(Arc::new(requests), voting);
-        let shared = Arc::new(Survival::new(Arc::new(voters), gate));
+        let shared = Arc::new(Survival::new(Arc::new(Voters::new(Arc::new(requests)))));
         let ended = watch::Sender::new(None);
         let inboxes = Inboxes { submissions: queue, readings: inbox, read_indexes: askers };
         let tasks = tasks::start(&shared, &submissions, inboxes, &ended);
@@ -222,6 +271,11 @@ impl Consensus {
     /// nodes that `expect` names wait for it. To be called every few hundred milliseconds; a member only
     /// looks whether its cluster was formed anew without it.
     pub async fn step_towards_cluster(&self, others: &[Candidate], expect: Option<Expect>) {
+        let own = self.shared.links.formation();
+        let arriving = others.iter().filter(|other| other.formation.is_none_or(|its| its == own));
+        let is_wanted = self.level() < self.shared.own.supported;
+        let arriving = arriving.filter(|_| is_wanted).map(|it| (it.node, it.placement.clone()));
+        self.shared.features.set_arriving(arriving.collect());
         other_formations::meet(&self.shared, &self.met, others).await;
         formation::step(&self.shared, others, expect).await;
     }

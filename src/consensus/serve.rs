@@ -15,6 +15,7 @@ use crate::consensus::observers::intake::Intake;
 use crate::consensus::observers::relay;
 use crate::consensus::replica::raft::Types;
 use crate::consensus::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
+use crate::consensus::requests::features::review;
 use crate::consensus::requests::{propose, read_index, showing};
 use crate::consensus::survival::shared::Survival;
 use crate::consensus::survival::{deaths, reform, survey};
@@ -60,6 +61,9 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
         () = shared.links.left(formation) => Ok(()),
     };
     if let Err(error) = served {
+        if class == Class::Snapshot {
+            shared.note_failure(&error);
+        }
         tracing::debug!(%class, %error, "a peer's stream ended");
     }
 }
@@ -78,6 +82,10 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
         Call::Promise { initiator, formation } => {
             shared.first_promise.promise(shared, initiator, formation)
         }
+        Call::Found { initiator, formation, settings } => {
+            shared.first_promise.promise_with(shared, initiator, formation, *settings)
+        }
+        Call::Describe { support } => shared.describe(support),
         Call::Withdraw { formation } => shared.first_promise.withdraw(shared, formation),
         Call::Reformed { formation, node, placement } => {
             reform::reformed(shared, formation, node, placement)
@@ -94,6 +102,7 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
             read_index::answer(shared, node, vote).await
         }
+        Call::Raise { level } => review::raise(shared, level).await,
         Call::GivenVote => shared.tell_vote().await,
         Call::Clock => Answer::Clock { unix: shared.clock.now() },
         Call::Ready { node, index } => showing::answer(shared, node, index).await,
@@ -157,25 +166,35 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
         | Call::Yield { .. }
         | Call::Reformed { .. }
         | Call::KillScript
+        | Call::Describe { .. }
+        | Call::Raise { .. }
+        | Call::Found { .. }
         | Call::Ready { .. } => Answer::Refused { reason: "not a message of Raft".to_owned() },
     }
 }
 
-async fn serve_append(shared: &Survival, inbound: Inbound) -> Result<(), crate::transport::Error> {
+async fn serve_append(
+    shared: &Arc<Survival>,
+    inbound: Inbound,
+) -> Result<(), crate::transport::Error> {
     let Inbound { mut sender, receiver, .. } = inbound;
     // For each request that the engine has not answered yet: its vote, if this node is to commit its entries.
     let (commit, mut commits) = mpsc::channel(APPENDS_MAX);
-    let requests =
-        futures_util::stream::unfold((receiver, commit), |(mut receiver, commit)| async {
-            let mut frame = receiver.receive().await.ok()??;
-            let is_delegated = frame == COMMIT_NEXT;
-            if is_delegated {
-                frame = receiver.receive().await.ok()??;
-            }
-            let request = codec::decode::<AppendEntriesRequest<Types>>(&frame).ok()?;
-            commit.send(is_delegated.then_some(request.vote)).await.ok()?;
-            Some((request, (receiver, commit)))
-        });
+    let reading = (Arc::clone(shared), receiver, commit);
+    let requests = futures_util::stream::unfold(reading, |(shared, mut receiver, commit)| async {
+        let mut next =
+            async || receiver.receive().await.map_err(|e| shared.note_failure(&e)).ok()?;
+        let mut frame = next().await?;
+        let is_delegated = frame == COMMIT_NEXT;
+        if is_delegated {
+            frame = next().await?;
+        }
+        let request = codec::decode::<AppendEntriesRequest<Types>>(&frame);
+        let request = request.map_err(|error| shared.cannot_read("log entries", &error)).ok()?;
+        shared.check_entries(&request).ok()?;
+        commit.send(is_delegated.then_some(request.vote)).await.ok()?;
+        Some((request, (shared, receiver, commit)))
+    });
     let raft = shared.raft();
     let mut results = Box::pin(raft.stream_append(Box::pin(requests)));
     while let Some(Ok(result)) = results.next().await {
@@ -203,7 +222,8 @@ async fn serve_snapshot(
     let Some(first) = receiver.receive().await? else {
         return Ok(());
     };
-    let Ok(SnapshotHeader { vote, meta }) = codec::decode(&first) else {
+    let header = codec::decode(&first).map_err(|error| shared.cannot_read("a snapshot", &error));
+    let Ok(SnapshotHeader { vote, meta }) = header else {
         return Ok(());
     };
     let mut begun = None;

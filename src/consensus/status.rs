@@ -82,7 +82,7 @@ impl Consensus {
     #[must_use]
     pub fn is_in_contact(&self) -> bool {
         let shared = &self.shared;
-        let timeout = shared.timing.session_timeout;
+        let timeout = shared.timing().session_timeout;
         if shared.is_leader() {
             let metrics = shared.raft().metrics();
             let metrics = metrics.borrow_watched();

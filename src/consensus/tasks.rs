@@ -12,15 +12,16 @@ use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
 
 use super::error::Error;
+use super::features;
 use super::observers::{follow, pulse, relay};
 use super::replica::engine::{Phase, disk_error};
-use super::replica::restart;
+use super::requests::features::review;
 use super::requests::index_queue::Waiting;
 use super::requests::reads::{self, Reading};
 use super::requests::{read_index, sessions, showing, submit, unix_time, writer};
 use super::session::batch::Submission;
 use super::survival::shared::Survival;
-use super::survival::{deaths, recovery};
+use super::survival::{deaths, recovery, retiming};
 use super::voters::manager;
 
 /// What the tasks take their work from.
@@ -76,7 +77,9 @@ pub(super) fn start(
     tasks.spawn(alarm("relay").over(relay::run(Arc::clone(observers))));
     tasks.spawn(alarm("follow").over(follow::run(Arc::clone(observers))));
     tasks.spawn(alarm("session").over(sessions::keep_session(Arc::clone(requests))));
-    tasks.spawn(restart::open(shared.gate, Arc::clone(&observers.below)));
+    tasks.spawn(alarm("review").over(review::run(Arc::clone(requests))));
+    tasks.spawn(alarm("features").over(features::run(Arc::clone(&observers.below))));
+    tasks.spawn(alarm("retiming").over(retiming::run(Arc::clone(shared))));
     let releases = submit::release_clients(Arc::clone(requests), submissions.clone());
     tasks.spawn(alarm("releases").over(releases));
     let receipts = submit::settle_receipts(Arc::clone(requests), submissions.clone());

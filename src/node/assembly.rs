@@ -29,8 +29,10 @@ use super::lifecycle::Phase;
 use super::meter::Meter;
 use super::overview::History;
 use super::{
-    Config, Inner, Node, StartError, events, gossip, lifecycle, messages, notify, overview,
+    Config, Inner, Node, StartError, events, features, gossip, lifecycle, messages, notify,
+    overview,
 };
+use crate::command::Level;
 use crate::consensus::witness::Witness;
 use crate::consensus::{self, Backup, Consensus, Store, Timing, Voting};
 use crate::host::{self, Host, Place};
@@ -108,26 +110,22 @@ impl Node {
         let (id, is_durable) = (store.node(), store.is_durable());
         let name = config.node.name.as_ref().map_or_else(|| id.to_string(), ToString::to_string);
         let credentials = config.credentials(draw())?;
-        let identity = Identity {
-            cluster: config.cluster.id.clone(),
-            node: id,
-            name: name.clone(),
-            advertise: config.node.advertise,
-            settings: config.cluster.settings(),
-        };
+        let identity = identity(&config, id, &name);
         let parts = crate::transport::Parts { socket, rng_seed: draw() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
+        let brought = features::own(&config);
+        transport.set_terms(brought.terms(Level::V0_2, &brought.configured, false));
         let (placement, facts) = introduce(&config, &name, &transport);
         let (cluster, address) = (config.cluster.id.clone(), transport.advertised());
         let own = Own { cluster, node: id, generation, address };
         let (seeds, wire) = (config.node.seeds.clone(), gossip::wire(&transport));
         let membership =
             Membership::start(config.membership.clone(), own, wire, seeds, facts).await?;
-        let consensus = Consensus::start(consensus::Parts {
+        let parts = consensus::Parts {
             config: config.consensus.clone(),
-            timing: timing(&config),
-            voting: voting(&config),
+            timing: Timing::of(&brought.configured),
+            voting: Voting::of(&brought.configured),
             limits: limits(&config),
             store,
             placement,
@@ -137,8 +135,8 @@ impl Node {
             rng_seed: draw(),
             host: patiently(host_is_held, || hold(&config, &locks, id, is_durable)).await?,
             witness,
-        })
-        .await?;
+        };
+        let consensus = Consensus::start_with(parts, brought).await?;
         let positions = Arc::new(messages::Written(consensus.progress()));
         let pubsub = PubSub::start(config.pubsub.clone(), transport.clone(), generation, positions);
         let node = Self(Arc::new(Inner {
@@ -162,6 +160,11 @@ impl Node {
         begin(&node, incoming, backup);
         Ok(node)
     }
+}
+
+fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
+    let (cluster, settings) = (config.cluster.id.clone(), config.cluster.settings());
+    Identity { cluster, node, name: name.to_owned(), advertise: config.node.advertise, settings }
 }
 
 /// Starts the tasks of a node.
@@ -251,12 +254,6 @@ async fn open_store(disk: Option<Arc<dyn Disk>>, fresh: NodeId) -> Result<Store,
     Ok(opened.map_err(|_| storage::Error::Ended)??)
 }
 
-fn voting(config: &Config) -> Voting {
-    let cluster = &config.cluster;
-    let target = usize::from(cluster.voters_target);
-    Voting { target, replace_after: cluster.voter_replace_after }
-}
-
 /// What the node tells of itself to the log, and to gossip.
 fn introduce(config: &Config, name: &str, transport: &Transport) -> (Placement, Facts) {
     let address = transport.advertised();
@@ -278,16 +275,6 @@ fn machine_name() -> Option<String> {
 fn first_eight(bytes: [u8; 32]) -> [u8; 8] {
     let [a, b, c, d, e, f, g, h, ..] = bytes;
     [a, b, c, d, e, f, g, h]
-}
-
-fn timing(config: &Config) -> Timing {
-    let cluster = &config.cluster;
-    Timing {
-        heartbeat: cluster.heartbeat_interval,
-        election_min: cluster.election_timeout_min,
-        election_max: cluster.election_timeout_max,
-        session_timeout: cluster.session_timeout,
-    }
 }
 
 /// What one log entry may hold so that every frame it travels in carries it, with room for its envelope.

@@ -19,6 +19,7 @@ mod doors;
 mod durable_tests;
 mod error;
 pub mod events;
+mod features;
 mod gossip;
 #[cfg(test)]
 mod jobs_tests;

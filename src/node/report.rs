@@ -5,13 +5,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::config::ClusterConfig;
 use super::lifecycle::Phase;
 use super::status::{
     ClusterStatus, FollowStatus, LaneStatus, ManagerStatus, MemberStatus, MessagesStatus,
     NodeStatus, RaftStatus, Role, State, Status, SubscribersStatus,
 };
 use super::{Error, Node};
+use crate::command::settings::Setting;
 use crate::ids::NodeId;
 use crate::time::Timestamp;
 use crate::{consensus, membership, pubsub};
@@ -83,10 +83,7 @@ impl Node {
         let raft = self.0.consensus.status();
         let (state, reason) = self.state(&raft);
         let name = self.0.transport.identity().name.clone();
-        let ClusterConfig { id, .. } = &self.0.config.cluster;
-        let formation = self.0.consensus.formation();
         let expires = self.0.transport.certificate_expires();
-        let epoch = formation.map_or(0, |formation| formation.epoch);
         Status {
             node: NodeStatus {
                 id: self.0.id,
@@ -96,12 +93,7 @@ impl Node {
                 reason,
                 certificate_expires_ms: expires.map(Timestamp::as_millis),
             },
-            cluster: ClusterStatus {
-                id: id.clone(),
-                epoch,
-                formation: formation.map(|f| f.to_string()),
-                origin: raft.origin.clone(),
-            },
+            cluster: self.cluster(&raft),
             raft: RaftStatus {
                 role: raft.role.into(),
                 leader: raft.leader,
@@ -130,11 +122,38 @@ impl Node {
         }
     }
 
+    fn cluster(&self, raft: &consensus::Status) -> ClusterStatus {
+        let (config, formation) = (&self.0.config.cluster, self.0.consensus.formation());
+        let (settings, own) = (self.settings(), config.shared());
+        ClusterStatus {
+            id: config.id.clone(),
+            epoch: formation.map_or(0, |formation| formation.epoch),
+            formation: formation.map(|f| f.to_string()),
+            origin: raft.origin.clone(),
+            level: self.level().number(),
+            level_supported: config.supported_level().number(),
+            level_outlook: self.0.consensus.level_outlook(),
+            settings: Setting::all().map(|it| (it.name(), settings.show(it))).collect(),
+            settings_overridden: own
+                .differences(settings)
+                .map(|it| (it.name(), own.show(it)))
+                .collect(),
+        }
+    }
+
     fn state(&self, raft: &consensus::Status) -> (State, Option<String>) {
         let because = |reason: &str| Some(reason.to_owned());
+        let refused = |reason: &str| match self.0.transport.refusal() {
+            Some(refusal) => Some(format!("{reason}; {refusal}")),
+            None => because(reason),
+        };
+        let stuck = self.0.consensus.stuck();
         match self.phase() {
-            Phase::Joining => (State::Joining, because("in no cluster yet")),
-            Phase::Syncing => (State::Syncing, because("catching up with the cluster")),
+            Phase::Joining => (State::Joining, stuck.or_else(|| refused("in no cluster yet"))),
+            Phase::Syncing => {
+                (State::Syncing, stuck.or_else(|| refused("catching up with the cluster")))
+            }
+            Phase::Ready if stuck.is_some() => (State::Halted, stuck),
             Phase::Leaving => (State::Leaving, because("leaving")),
             Phase::Ready if raft.halted.is_some() => (State::Halted, raft.halted.clone()),
             Phase::Ready if raft.leader.is_none() => (State::Halted, because("no leader is known")),

@@ -127,6 +127,16 @@ pub struct ClusterStatus {
     pub formation: Option<String>,
     /// Why it was formed anew last, if this node did it since its start.
     pub origin: Option<String>,
+    /// Its feature level, as far as this node has applied the log.
+    pub level: u16,
+    /// The highest feature level that this node supports.
+    pub level_supported: u16,
+    /// Why the level does not rise now, or when it will; none where this node does not lead.
+    pub level_outlook: Option<String>,
+    /// The shared settings in effect, by their keys in `[cluster]`.
+    pub settings: BTreeMap<&'static str, String>,
+    /// The values in this node's configuration that are not in effect.
+    pub settings_overridden: BTreeMap<&'static str, String>,
 }
 
 /// Agreement as one node knows it.

@@ -41,7 +41,6 @@ struct Inner {
     node: Node,
     patience: Duration,
     patterns: Patterns,
-    key_max: usize,
     listeners: Arc<Listeners>,
     calls: Calls,
 }
@@ -106,10 +105,8 @@ impl ClusterPresence {
         let listeners =
             Listeners::new(node.pubsub().clone(), config.subscription, Box::new(upstream));
         let patterns = Patterns::new(&config.bind);
-        let key_max = node.config().cluster.key_max.as_u64();
-        let key_max = usize::try_from(key_max).unwrap_or(usize::MAX);
         let calls = Calls::new(node.pubsub().clone());
-        let inner = Inner { node, patience, patterns, key_max, listeners, calls };
+        let inner = Inner { node, patience, patterns, listeners, calls };
         Self { inner: Arc::new(inner), is_bound: false }
     }
 
@@ -229,7 +226,8 @@ impl Presence for ClusterPresence {
         if let Err(error) = ready(&self.inner.node, &mut patience).await {
             return asked.iter().map(|_| Err(error.clone())).collect();
         }
-        let parse = |asked| Parsed::new(asked, self.inner.key_max, |command| self.binds(command));
+        let parse =
+            |asked| Parsed::new(asked, self.inner.node.key_max(), |command| self.binds(command));
         let all: Vec<_> = asked.iter().map(parse).collect();
         let parsed: Vec<Parsed> = all.iter().filter_map(|one| one.as_ref().ok()).cloned().collect();
         let mut answers = self.ask(&parsed, &mut patience).await.into_iter();
@@ -242,7 +240,7 @@ impl Presence for ClusterPresence {
 
     async fn wait(&self, words: Vec<Bytes>) -> Result<Reply, Error> {
         self.is_open()?;
-        match parse(&words, self.inner.key_max) {
+        match parse(&words, self.inner.node.key_max()) {
             Ok(command) => {
                 let binding = if self.binds(&command) { Binding::Node } else { Binding::None };
                 self.wait_for(Operation { database: 0, binding, command }).await

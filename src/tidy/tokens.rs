@@ -84,10 +84,6 @@ pub(super) struct PathUse<'a> {
     pub(super) parts: Vec<&'a str>,
     /// How many `mod name { … }` of this file it stands in.
     pub(super) inline_depth: usize,
-    /// Whether it stands behind `use`.
-    pub(super) is_import: bool,
-    /// Whether that offers it to others.
-    pub(super) is_export: bool,
 }
 
 pub(super) fn paths<'a>(tokens: &[Token<'a>]) -> Vec<PathUse<'a>> {
@@ -108,10 +104,8 @@ pub(super) fn paths<'a>(tokens: &[Token<'a>]) -> Vec<PathUse<'a>> {
         let is_head = !after_path && before(1) != "." && (next_is_path || before(1) == "use");
         if is_word(token.text) && is_head || token.text == "{" && before(1) == "use" {
             let inline_depth = braces.iter().filter(|is_mod| **is_mod).count();
-            let is_import = before(1) == "use";
-            let is_export = is_import && ["pub", ")"].contains(&before(2));
             index = read_path(tokens, index, &[], &mut |line, parts| {
-                found.push(PathUse { line, parts, inline_depth, is_import, is_export });
+                found.push(PathUse { line, parts, inline_depth });
             });
         } else {
             index += 1;

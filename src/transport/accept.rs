@@ -157,8 +157,23 @@ async fn guest(
     let admitted = admit(&shared, incoming, address);
     let admitted = tokio::time::timeout(shared.config.handshake_timeout, admitted).await;
     drop(place);
-    let Ok(Some((registration, remote))) = admitted else { return };
-    serve(&shared, &registration.connection, &remote, &inbox).await;
+    let Ok(Some((registration, remote, version))) = admitted else { return };
+    let connection = &registration.connection;
+    tokio::select! {
+        () = serve(&shared, connection, &remote, &inbox) => {}
+        // Later versions judge the terms themselves.
+        Some(reason) = outdated(&shared, &remote), if version < hello::TERMS_SINCE => {
+            connection.close(REFUSED, close::shortened(&reason));
+        }
+    }
+}
+
+/// Waits until the feature level has risen above a node of release 0.2.0; gives what to tell it.
+async fn outdated(shared: &Shared, remote: &Remote) -> Option<String> {
+    let mut terms = shared.terms.subscribe();
+    let terms =
+        terms.wait_for(|terms| hello::outdated(&remote.name, terms).is_some()).await.ok()?;
+    hello::outdated(&remote.name, &terms)
 }
 
 /// TLS and the hello. None when the peer does not come in; the reason was told to it and to the log.
@@ -166,7 +181,7 @@ async fn admit(
     shared: &Shared,
     incoming: quinn::Incoming,
     address: SocketAddr,
-) -> Option<(Registration, Remote)> {
+) -> Option<(Registration, Remote, u16)> {
     let connection = match incoming.accept() {
         Ok(connecting) => connecting.await,
         Err(error) => Err(error),
@@ -202,18 +217,19 @@ async fn receive_hello(
     shared: &Shared,
     connection: &quinn::Connection,
     address: SocketAddr,
-) -> Result<(Registration, Remote), Error> {
+) -> Result<(Registration, Remote, u16), Error> {
     let refused = |reason| Error::Refused { address, reason };
     let (stream, hellos) =
         connection.accept_bi().await.map_err(|e| close::of_connection(&e, address))?;
     let mut sender = FrameSender::new(stream, address, Class::Control, hello::SIZE_MAX);
     let mut receiver = FrameReceiver::new(hellos, address, Class::Control, hello::SIZE_MAX);
     let hello = receiver.receive().await?.ok_or(Error::Malformed { what: "hello" })?;
-    let (remote, version) = hello::judge(&shared.identity, &hello).map_err(refused)?;
+    let terms = shared.terms.borrow().clone();
+    let (remote, version) = hello::judge(&shared.identity, &terms, &hello).map_err(refused)?;
     let registration = shared.guests.add(remote.id, connection, &shared.config).map_err(refused)?;
-    sender.send(hello::welcome(&shared.identity, shared.advertised, version)).await?;
+    sender.send(hello::welcome(&shared.identity, &terms, shared.advertised, version)).await?;
     sender.finish();
-    Ok((registration, remote))
+    Ok((registration, remote, version))
 }
 
 /// Hands over the streams and the datagrams of one connection until it ends.
@@ -247,6 +263,10 @@ async fn serve(
                 tokio::spawn(take.run(stream, receiving));
             }
             Err(error) => {
+                let address = connection.remote_address();
+                if let Error::Refused { reason, .. } = close::of_connection(&error, address) {
+                    shared.notices.warn(address, Kind::Hello, &reason);
+                }
                 tracing::debug!(node = %remote.id, name = %remote.name, "incoming link ended: {error}");
                 return;
             }

@@ -1,24 +1,27 @@
 //! The first words on a connection: who speaks, for which cluster, with which settings; and the answer.
 //!
 //! ```text
-//! hello:   oldest version u16 | newest version u16 | Hello, encoded          answer: Welcome, encoded
+//! hello:   oldest version u16 | newest version u16 | Hello, encoded          answer: Welcome, encoded; from version 4 on Terms
 //! ```
 //!
 //! Owns their bytes and the judgement of them. Does not send them. A hello that is refused has no answer: the
-//! connection is closed with the reason. Invariant: both sides come to the same verdict, because one side gives it.
+//! connection is closed with the reason. The dialling node judges the terms, because the hello must stay
+//! as release 0.2.0 reads it. Invariant: both sides come to the same verdict, because one side gives it.
 
 use std::net::SocketAddr;
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
+use super::terms::{Terms, difference};
 use super::{Identity, Remote};
 use crate::codec;
 use crate::ids::NodeId;
 
-/// The oldest and the newest version of the node-to-node protocol that this node speaks. It grows with the log entries and
-/// snapshots too: a node must be able to read what the others write.
-const VERSIONS: (u16, u16) = (2, 3);
+/// The oldest and the newest version of the node-to-node protocol that this node speaks. What the log may hold is up to the feature level.
+const VERSIONS: (u16, u16) = (2, 4);
+/// The first version that has [`Terms`].
+pub(crate) const TERMS_SINCE: u16 = 4;
 /// Why a node refuses itself, which is nobody's mistake: its own name may be among its seeds.
 pub(super) const ITSELF: &str = "both ends are the same node";
 /// The most bytes a hello or its answer may have.
@@ -44,7 +47,12 @@ struct Welcome {
 }
 
 /// Makes the hello of this node.
-pub(super) fn hello(own: &Identity, advertise: SocketAddr, expected: Option<NodeId>) -> Bytes {
+pub(super) fn hello(
+    own: &Identity,
+    terms: &Terms,
+    advertise: SocketAddr,
+    expected: Option<NodeId>,
+) -> Bytes {
     let mut bytes = BytesMut::new();
     bytes.put_u16(VERSIONS.0);
     bytes.put_u16(VERSIONS.1);
@@ -53,7 +61,7 @@ pub(super) fn hello(own: &Identity, advertise: SocketAddr, expected: Option<Node
         node: own.node,
         name: own.name.clone(),
         advertise,
-        settings: own.settings.clone(),
+        settings: terms.settings.clone(),
         expected,
     };
     codec::encode_into(&hello, &mut bytes);
@@ -67,7 +75,7 @@ fn common(theirs: (u16, u16), ours: (u16, u16)) -> Option<u16> {
 }
 
 /// Judges the hello of a peer; gives it, and the version to speak. The error is the reason, in words that hold on both sides.
-pub(super) fn judge(own: &Identity, hello: &[u8]) -> Result<(Remote, u16), String> {
+pub(super) fn judge(own: &Identity, terms: &Terms, hello: &[u8]) -> Result<(Remote, u16), String> {
     let Some((versions, rest)) = hello.split_first_chunk::<4>() else {
         return Err("malformed hello".into());
     };
@@ -86,8 +94,11 @@ pub(super) fn judge(own: &Identity, hello: &[u8]) -> Result<(Remote, u16), Strin
             hello.cluster, own.cluster
         ));
     }
-    if let Some(difference) = difference(&hello.settings, &own.settings) {
-        return Err(difference);
+    if version < TERMS_SINCE
+        && let Some(reason) =
+            outdated(&hello.name, terms).or_else(|| difference(&hello.settings, &terms.settings))
+    {
+        return Err(reason);
     }
     if hello.node == own.node {
         return Err(ITSELF.into());
@@ -98,43 +109,40 @@ pub(super) fn judge(own: &Identity, hello: &[u8]) -> Result<(Remote, u16), Strin
     Ok((Remote { id: hello.node, name: hello.name, address: hello.advertise }, version))
 }
 
-/// Names the first setting that differs, with both values.
-fn difference(theirs: &[(String, String)], ours: &[(String, String)]) -> Option<String> {
-    let value = |settings: &[(String, String)], key: &str| {
-        let found = settings.iter().find(|(k, _)| k == key);
-        found.map_or_else(|| "nothing".to_owned(), |(_, v)| format!("'{v}'"))
-    };
-    let keys = theirs.iter().chain(ours).map(|(key, _)| key);
-    let differs = |key: &&String| value(theirs, key) != value(ours, key);
-    keys.into_iter().find(differs).map(|key| {
-        format!(
-            "cluster setting '{key}' is {} on the dialling node and {} on the dialled node",
-            value(theirs, key),
-            value(ours, key)
-        )
-    })
+/// Says why a node that speaks a version without terms is too old, if it is.
+pub(super) fn outdated(name: &str, own: &Terms) -> Option<String> {
+    Terms::fixed(Vec::new()).too_old(name, own)
 }
 
 /// Makes the answer to a hello that was not refused.
-pub(super) fn welcome(own: &Identity, advertise: SocketAddr, version: u16) -> Bytes {
-    let (node, name) = (own.node, own.name.clone());
-    codec::encode(&Welcome { version, node, name, advertise })
+pub(super) fn welcome(own: &Identity, terms: &Terms, advertise: SocketAddr, version: u16) -> Bytes {
+    let welcome = Welcome { version, node: own.node, name: own.name.clone(), advertise };
+    if version < TERMS_SINCE { codec::encode(&welcome) } else { codec::encode(&(welcome, terms)) }
 }
 
-/// Reads the answer; gives the peer, and the version to speak. The error is the reason to refuse the peer in turn.
-pub(super) fn welcomed(answer: &[u8], expected: Option<NodeId>) -> Result<(Remote, u16), String> {
-    let welcome: Welcome =
-        codec::decode(answer).map_err(|e| format!("malformed answer to the hello: {e}"))?;
+/// Reads the answer to a hello with the terms `told`; gives the peer, the version to speak, and the peer's terms. The error is the
+/// reason to refuse the peer in turn.
+pub(super) fn welcomed(
+    answer: &[u8],
+    told: &Terms,
+    expected: Option<NodeId>,
+) -> Result<(Remote, u16, Terms), String> {
+    let malformed = |error| format!("malformed answer to the hello: {error}");
+    let (welcome, _) = codec::decode_start::<Welcome>(answer).map_err(malformed)?;
     if !(VERSIONS.0..=VERSIONS.1).contains(&welcome.version) {
         return Err(format!("the dialled node chose protocol version {}", welcome.version));
     }
     if let Some(expected) = expected.filter(|id| *id != welcome.node) {
         return Err(format!("node {expected} was expected, node {} is here", welcome.node));
     }
-    Ok((
-        Remote { id: welcome.node, name: welcome.name, address: welcome.advertise },
-        welcome.version,
-    ))
+    let terms = if welcome.version < TERMS_SINCE {
+        // It has found its settings equal to those of the hello.
+        Terms::fixed(told.settings.clone())
+    } else {
+        codec::decode::<(Welcome, Terms)>(answer).map_err(malformed)?.1
+    };
+    let remote = Remote { id: welcome.node, name: welcome.name, address: welcome.advertise };
+    Ok((remote, welcome.version, terms))
 }
 
 #[cfg(test)]
@@ -151,6 +159,37 @@ mod tests {
         }
     }
 
+    fn terms(of: &Identity) -> Terms {
+        Terms::fixed(of.settings.clone())
+    }
+
+    fn hello(own: &Identity, advertise: SocketAddr, expected: Option<NodeId>) -> Bytes {
+        super::hello(own, &terms(own), advertise, expected)
+    }
+
+    /// The hello of release 0.2.0.
+    fn old_hello(own: &Identity, expected: Option<NodeId>) -> Vec<u8> {
+        [&[0, 2, 0, 3], &hello(own, address(), expected)[4..]].concat()
+    }
+
+    fn judge(own: &Identity, hello: &[u8]) -> Result<(Remote, u16), String> {
+        super::judge(own, &terms(own), hello)
+    }
+
+    fn answered(own: &Identity, version: u16) -> Result<(Remote, u16, Terms), String> {
+        welcomed(&welcome(own, &terms(own), address(), version), &terms(own), Some(own.node))
+    }
+
+    #[test]
+    fn a_node_of_the_release_before_is_told_both_versions_once_the_level_has_risen() {
+        let (own, theirs) = (identity("game", 1, &[]), old_hello(&identity("game", 2, &[]), None));
+        let mut terms = Terms { release: "0.3.0".into(), supported: 3, ..terms(&own) };
+        assert_eq!(super::judge(&own, &terms, &theirs).unwrap().1, 3);
+        terms.level = 3;
+        let reason = super::judge(&own, &terms, &theirs).unwrap_err();
+        assert!(["n2", "0.2.0", "0.3.0"].iter().all(|word| reason.contains(word)), "{reason}");
+    }
+
     fn address() -> SocketAddr {
         "10.0.0.1:7400".parse().unwrap()
     }
@@ -158,7 +197,7 @@ mod tests {
     #[track_caller]
     fn check_refused(theirs: &Identity, expected: Option<NodeId>, words: &[&str]) {
         let own = identity("game", 1, &[("session_timeout", "2s")]);
-        let reason = judge(&own, &hello(theirs, address(), expected)).unwrap_err();
+        let reason = judge(&own, &old_hello(theirs, expected)).unwrap_err();
         assert!(words.iter().all(|word| reason.contains(word)), "{reason}");
     }
 
@@ -168,8 +207,7 @@ mod tests {
         let theirs = identity("game", 2, &[("session_timeout", "2s")]);
         let (remote, version) = judge(&own, &hello(&theirs, address(), Some(own.node))).unwrap();
         assert_eq!(remote, Remote { id: theirs.node, name: "n2".into(), address: address() });
-        let (remote, spoken) =
-            welcomed(&welcome(&own, address(), version), Some(own.node)).unwrap();
+        let (remote, spoken, _) = answered(&own, version).unwrap();
         assert_eq!((remote.id, spoken), (own.node, VERSIONS.1));
     }
 
@@ -200,14 +238,14 @@ mod tests {
         theirs[2..4].copy_from_slice(&(VERSIONS.1 + 4).to_be_bytes());
         let (_, version) = judge(&own, &theirs).unwrap();
         assert_eq!(version, VERSIONS.1);
-        assert!(welcomed(&welcome(&own, address(), VERSIONS.1 + 1), None).is_err());
+        assert!(answered(&own, VERSIONS.1 + 1).is_err());
     }
 
     #[test]
     fn another_version_range_is_refused_before_the_rest_is_read() {
         let own = identity("game", 1, &[]);
         let reason = judge(&own, &[0, 7, 0, 9, 0xff, 0xff]).unwrap_err();
-        assert!(reason.contains("versions 7 to 9") && reason.contains("2 to 3"), "{reason}");
+        assert!(reason.contains("versions 7 to 9") && reason.contains("2 to 4"), "{reason}");
         assert!(judge(&own, &[0, 1]).is_err());
         assert!(judge(&own, &[0, 2, 0, 2, 9, 9]).is_err());
     }

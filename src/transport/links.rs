@@ -20,7 +20,7 @@ use super::close::{self, REFUSED, STOOD_STILL, SUPERSEDED};
 use super::frame::{FrameReceiver, FrameSender};
 use super::notice::Kind;
 use super::pace::Pace;
-use super::{Class, Error, Peer, Remote, Shared, hello};
+use super::{Class, Error, Peer, Remote, Shared, Terms, hello};
 use crate::ids::NodeId;
 
 /// Above this many addresses, entries of ended connections are swept out before another is added.
@@ -33,6 +33,8 @@ pub(super) struct Link {
     pub(super) remote: Remote,
     /// The version of the protocol that both sides speak.
     pub(super) version: u16,
+    /// What the peer told when it answered the hello.
+    terms: Terms,
     /// Whether datagrams may be sent now.
     pub(super) pace: Mutex<Pace>,
     /// How many bytes of datagrams may wait when none does.
@@ -80,6 +82,15 @@ impl Links {
         let up = self.up();
         up.iter().for_each(|link| link.connection.close(STOOD_STILL, b""));
         up.len()
+    }
+
+    /// Ends the links whose peers do not fit the new terms of this node.
+    pub(super) fn end_conflicting(&self, name: &str, terms: &Terms) {
+        for link in self.up() {
+            if let Some(reason) = Terms::conflict((name, terms), (&link.remote.name, &link.terms)) {
+                link.connection.close(REFUSED, close::shortened(&reason));
+            }
+        }
     }
 
     /// Gives the link to a peer, if it is up.
@@ -174,9 +185,9 @@ async fn connect(shared: &Shared, peer: &Peer) -> Result<Link, Error> {
     let connecting = connecting.map_err(|e| unreachable(e.to_string()))?;
     let connection = connecting.await.map_err(|e| close::of_dial(&e, address))?;
     match greet(shared, &connection, address, peer.id).await {
-        Ok((remote, version)) => {
+        Ok((remote, version, terms)) => {
             let (pace, datagram_room) = (Mutex::default(), connection.datagram_send_buffer_space());
-            Ok(Link { connection, remote, version, pace, datagram_room })
+            Ok(Link { connection, remote, version, terms, pace, datagram_room })
         }
         Err(Error::Closed { reason }) => Err(unreachable(reason)),
         Err(error) => {
@@ -193,13 +204,20 @@ async fn greet(
     connection: &quinn::Connection,
     address: SocketAddr,
     expected: Option<NodeId>,
-) -> Result<(Remote, u16), Error> {
+) -> Result<(Remote, u16, Terms), Error> {
     let (stream, answers) =
         connection.open_bi().await.map_err(|e| close::of_connection(&e, address))?;
     let mut sender = FrameSender::new(stream, address, Class::Control, hello::SIZE_MAX);
     let mut receiver = FrameReceiver::new(answers, address, Class::Control, hello::SIZE_MAX);
-    sender.send(hello::hello(&shared.identity, shared.advertised, expected)).await?;
+    let told = shared.terms.borrow().clone();
+    sender.send(hello::hello(&shared.identity, &told, shared.advertised, expected)).await?;
     sender.finish();
     let answer = receiver.receive().await?.ok_or(Error::Malformed { what: "hello answer" })?;
-    hello::welcomed(&answer, expected).map_err(|reason| Error::Refused { address, reason })
+    let refused = |reason| Error::Refused { address, reason };
+    let (remote, version, terms) = hello::welcomed(&answer, &told, expected).map_err(refused)?;
+    let own = shared.terms.borrow().clone();
+    match Terms::conflict((&shared.identity.name, &own), (&remote.name, &terms)) {
+        Some(reason) => Err(refused(reason)),
+        None => Ok((remote, version, terms)),
+    }
 }

@@ -36,6 +36,7 @@ mod renewal;
 mod socket;
 mod standstill;
 mod stream;
+mod terms;
 #[cfg(test)]
 mod tests;
 mod tls;
@@ -46,7 +47,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 pub use self::calls::serve_calls;
 pub use self::config::{Config, FrameMax};
@@ -56,10 +57,12 @@ pub use self::endpoint::Socket;
 pub use self::error::Error;
 pub use self::fate::Link;
 pub use self::frame::{FrameReceiver, FrameSender};
+pub(crate) use self::hello::TERMS_SINCE;
 pub use self::lanes::Lanes;
 pub use self::memory::{MemoryNetwork, Trace};
 pub use self::peer::{Class, Identity, Peer, Purpose, Remote};
 use self::stream::Opening;
+pub(crate) use self::terms::Terms;
 use crate::time::{Clock, Timestamp};
 
 /// How many incoming streams may wait for [`Incoming::accept`]; beyond it, their peers wait.
@@ -141,6 +144,7 @@ impl Drop for Handle {
 struct Shared {
     config: Config,
     identity: Identity,
+    terms: watch::Sender<Terms>,
     endpoint: quinn::Endpoint,
     advertised: SocketAddr,
     local: SocketAddr,
@@ -177,6 +181,7 @@ impl Transport {
             .map_err(|e| Error::fatal_io("the cluster socket has no address", e))?;
         let shared = Arc::new(Shared {
             config,
+            terms: watch::Sender::new(Terms::fixed(identity.settings.clone())),
             identity,
             endpoint,
             advertised,
@@ -215,6 +220,19 @@ impl Transport {
     #[must_use]
     pub fn identity(&self) -> &Identity {
         &self.0.0.identity
+    }
+
+    /// Changes the terms on which this node takes links, and ends the links that break them.
+    pub(crate) fn set_terms(&self, terms: Terms) {
+        let shared = &self.0.0;
+        if shared.terms.send_replace(terms.clone()) != terms {
+            shared.links.end_conflicting(&shared.identity.name, &terms);
+        }
+    }
+
+    /// Tells why a node that this one has dialled lately does not work with it.
+    pub(crate) fn refusal(&self) -> Option<String> {
+        self.0.0.notices.refusal()
     }
 
     /// Reads the certificate files again, if the credentials are such, for every link that is made from now on. Links that are up

@@ -31,7 +31,11 @@ pub(super) enum Kind {
 }
 
 #[derive(Debug, Default)]
-pub(super) struct Notices(Mutex<BTreeMap<(SocketAddr, Kind), Instant>>);
+pub(super) struct Notices {
+    said: Mutex<BTreeMap<(SocketAddr, Kind), Instant>>,
+    /// The last refusal of a dial.
+    refusal: Mutex<Option<(Instant, String)>>,
+}
 
 /// Gives whom a warning is about. The ports of those who dial are theirs to choose, and do not count.
 fn subject(address: SocketAddr, kind: Kind) -> SocketAddr {
@@ -46,7 +50,13 @@ impl Notices {
     pub(super) fn warn(&self, address: SocketAddr, kind: Kind, reason: &str) {
         if reason == hello::ITSELF {
             tracing::debug!(%address, "this address is this node's own");
-        } else if self.is_due(subject(address, kind), kind) {
+            return;
+        }
+        if kind == Kind::Dialled {
+            *self.refusal.lock() =
+                Some((Instant::now(), format!("no link to {address}: {reason}")));
+        }
+        if self.is_due(subject(address, kind), kind) {
             match kind {
                 Kind::Dialled => tracing::warn!(%address, "no link to this peer: {reason}"),
                 Kind::Handshake => tracing::warn!(%address, "refused a handshake: {reason}"),
@@ -56,15 +66,20 @@ impl Notices {
         }
     }
 
+    /// The last refusal of a dial, if it is recent.
+    pub(super) fn refusal(&self) -> Option<String> {
+        self.refusal.lock().clone().filter(|(at, _)| at.elapsed() < PAUSE).map(|(_, text)| text)
+    }
+
     /// Tells whether such a warning was given.
     #[cfg(test)]
     pub(super) fn has_said(&self, address: SocketAddr, kind: Kind) -> bool {
-        self.0.lock().contains_key(&(subject(address, kind), kind))
+        self.said.lock().contains_key(&(subject(address, kind), kind))
     }
 
     fn is_due(&self, subject: SocketAddr, kind: Kind) -> bool {
         let now = Instant::now();
-        let mut said = self.0.lock();
+        let mut said = self.said.lock();
         if said.len() >= REMEMBERED_MAX {
             said.retain(|_, at| now.duration_since(*at) < PAUSE);
         }
@@ -96,7 +111,7 @@ mod tests {
         assert!(notices.is_due(ip(1), Kind::Hello));
         let said = (0..10_000).filter(|n| notices.is_due(ip(*n), Kind::Dialled)).count();
         assert!(said <= REMEMBERED_MAX, "{said}");
-        assert!(notices.0.lock().len() <= REMEMBERED_MAX);
+        assert!(notices.said.lock().len() <= REMEMBERED_MAX);
         tokio::time::advance(PAUSE).await;
         assert!(notices.is_due(ip(20_000), Kind::Dialled));
     }

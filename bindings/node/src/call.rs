@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use bytesize::ByteSize;
+use quorate::Node;
 use quorate::command::entry::Binding;
+use quorate::command::settings::{Setting, Settings};
 use quorate::command::{self, Command, Operation, Reply, Request, table};
 use quorate::node::{self, Interrupt};
 use quorate::presence::{self, Asked, ClusterPresence, Presence as _};
 use quorate::pubsub::{Kind, RequestError};
-use quorate::{Config, Node};
 use tokio::time::Instant;
 
 use crate::listing::Listing;
@@ -94,9 +94,8 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
-    pub(crate) fn of(config: &Config) -> Self {
-        let size = |size: ByteSize| usize::try_from(size.as_u64()).unwrap_or(usize::MAX);
-        Self { key: size(config.cluster.key_max), value: size(config.cluster.value_max) }
+    pub(crate) fn of(settings: &Settings) -> Self {
+        Self { key: settings.count(Setting::KeyMax), value: settings.count(Setting::ValueMax) }
     }
 
     /// Makes a command of words, its name first, as the Redis door does.

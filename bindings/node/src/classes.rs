@@ -74,7 +74,7 @@ impl NativeNode {
     #[napi(constructor)]
     pub fn new(options: String, wake: Function<'_, (), ()>) -> Result<Self> {
         let (config, way) = options::read(&options).map_err(|failure| thrown(&failure))?;
-        let limits = Limits::of(&config);
+        let limits = Limits::of(&config.cluster.shared());
         let port = Arc::new(Port::new(&wake)?);
         let (tell, stage) = watch::channel(Stage::Starting);
         started(runtime())?.spawn(start(config, way, tell, Arc::clone(&port)));
@@ -102,7 +102,7 @@ impl NativeNode {
         let ear = Ear { lane: number, as_buffers, port: Arc::clone(&port) };
         let writing = watch::Sender::new(false);
         started(runtime())?.spawn(lane::run(ear, stage, inbox, writing.subscribe()));
-        Ok(NativeLane { outbox, writing, port, limits: self.limits })
+        Ok(NativeLane { outbox, writing, port, configured: self.limits, stage: self.stage.clone() })
     }
 
     /// Waits until the node is ready.
@@ -241,13 +241,24 @@ async fn start(config: quorate::Config, way: Way, stage: watch::Sender<Stage>, p
     stage.closed().await;
 }
 
+impl NativeLane {
+    fn limits(&self) -> Limits {
+        match &*self.stage.borrow() {
+            Stage::Ready(node) => Limits::of(&node.settings()),
+            Stage::Starting | Stage::Joining(_) | Stage::Failed(_) => self.configured,
+        }
+    }
+}
+
 /// The calls of one object of JavaScript, in order.
 #[napi]
 pub struct NativeLane {
     outbox: mpsc::Sender<Job>,
     writing: watch::Sender<bool>,
     port: Arc<Port>,
-    limits: Limits,
+    /// The limits until the node is ready.
+    configured: Limits,
+    stage: watch::Receiver<Stage>,
 }
 
 impl std::fmt::Debug for NativeLane {
@@ -262,7 +273,7 @@ impl NativeLane {
     #[napi]
     pub fn command(&self, call: u32, words: Vec<Word>, manner: u32) -> bool {
         let words: Vec<Bytes> = words.into_iter().map(bytes).collect();
-        let command = Call::command(words, self.limits, Manner(manner));
+        let command = Call::command(words, self.limits(), Manner(manner));
         let is_first = command.class() == Class::Write
             && self.writing.send_if_modified(|is_so| !std::mem::replace(is_so, true));
         self.ask(call, command);
@@ -280,7 +291,7 @@ impl NativeLane {
     pub fn transaction(&self, call: u32, commands: Vec<Vec<Word>>, manner: u32) {
         let words = |words: Vec<Word>| words.into_iter().map(bytes).collect();
         let commands = commands.into_iter().map(words).collect();
-        self.ask(call, Call::transaction(commands, self.limits, Manner(manner)));
+        self.ask(call, Call::transaction(commands, self.limits(), Manner(manner)));
     }
 
     /// Asks something of the driver.

@@ -32,6 +32,11 @@ fn status(state: State, reason: Option<&str>) -> Status {
             certificate_expires_ms: Some(4_102_444_800_000),
         },
         cluster: ClusterStatus {
+            level: 3,
+            level_supported: 3,
+            level_outlook: None,
+            settings: [("voters_target", "3".to_owned())].into(),
+            settings_overridden: [].into(),
             id: "game".parse().unwrap(),
             epoch: 1,
             formation: None,

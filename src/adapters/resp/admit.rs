@@ -89,7 +89,9 @@ impl Connection {
         if !matches!(route, Route::Keyspace(_)) {
             return None;
         }
-        Command::check_keys(words, self.shared.key_max).err().map(|error| error.to_string())
+        Command::check_keys(words, self.shared.backend.key_max())
+            .err()
+            .map(|error| error.to_string())
     }
 
     /// Tells whether the command is queued, as MULTI is open.

@@ -115,7 +115,7 @@ impl Backend for Node {
     }
 
     fn key_max(&self) -> usize {
-        usize::try_from(self.config().cluster.key_max.as_u64()).unwrap_or(usize::MAX)
+        Self::key_max(self)
     }
 
     fn patterns(&self) -> Patterns {

@@ -53,7 +53,7 @@ impl Discovery for Node {
     }
 
     fn silence_max(&self) -> Duration {
-        self.config().cluster.session_timeout
+        self.settings().duration(crate::command::settings::Setting::SessionTimeout)
     }
 
     async fn tell_door(&self, address: Option<SocketAddr>) {

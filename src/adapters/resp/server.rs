@@ -81,8 +81,6 @@ pub enum Error {
 pub(super) struct Shared {
     pub(super) backend: Arc<dyn Backend>,
     pub(super) bridge: Option<Bridge>,
-    /// The longest key, in bytes.
-    pub(super) key_max: usize,
     /// Which keys are bound without being asked.
     pub(super) patterns: Patterns,
     pub(super) config: Config,
@@ -141,7 +139,6 @@ impl Server {
         let address = listener.local_addr().map_err(failed)?;
         config.clients_max = files::clients_max(config.clients_max);
         let shared = Arc::new(Shared {
-            key_max: backend.key_max(),
             patterns: backend.patterns(),
             backend,
             bridge,

@@ -23,7 +23,6 @@ use crate::consensus::replica::raft::Vote;
 use crate::consensus::replica::wire::{Alive, Answer, Call, Supply, Wish};
 use crate::host::Evidence;
 use crate::ids::NodeId;
-use crate::time::beat;
 use crate::transport::{Class, FrameReceiver, Peer};
 
 /// How long it may take to open a stream to a source.
@@ -42,7 +41,7 @@ impl Observers {
             leads: self.is_leader(),
             votes: self.votes(),
             heard: self.contact.heard(),
-            election_max: self.timing.election_max,
+            election_max: self.timing().election_max,
         })
     }
 
@@ -103,7 +102,7 @@ enum End {
 
 /// Follows whenever this node has to. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
-    let mut ticks = beat::every(shared.timing.heartbeat);
+    let mut ticks = shared.ticker(|timing| timing.heartbeat);
     let mut begun = None;
     let mut lost = None;
     loop {
@@ -213,9 +212,7 @@ struct Stream<'a> {
 
 impl Stream<'_> {
     async fn run(&mut self) -> End {
-        let mut ticks = beat::every(self.shared.timing.heartbeat);
-        let silence_max = self.shared.timing.heartbeat.saturating_mul(SILENT_HEARTBEATS);
-        let stale_after = sources::stale_after(self.shared.timing.election_max);
+        let mut ticks = self.shared.ticker(|timing| timing.heartbeat);
         let mut applied = self.shared.state.applied();
         let mut heard = Instant::now();
         loop {
@@ -227,7 +224,10 @@ impl Stream<'_> {
                     let frame = match frame {
                         Ok(Some(frame)) => frame,
                         Ok(None) => return End::Over("it has ended the stream".to_owned()),
-                        Err(error) => return End::Over(error.to_string()),
+                        Err(error) => {
+                            self.shared.note_failure(&error);
+                            return End::Over(error.to_string());
+                        }
                     };
                     if let Err(end) = self.take(&frame).await {
                         return end;
@@ -241,7 +241,10 @@ impl Stream<'_> {
                         return End::Over("stopped".to_owned());
                     }
                 }
-                _ = ticks.tick() => {
+                () = ticks.tick() => {
+                    let timing = self.shared.timing();
+                    let silence_max = timing.heartbeat.saturating_mul(SILENT_HEARTBEATS);
+                    let stale_after = sources::stale_after(timing.election_max);
                     // A large frame on a slow link is not silence.
                     let arrived = self.receiver.arrived();
                     if arrived != self.arrived {
@@ -261,9 +264,9 @@ impl Stream<'_> {
     }
 
     async fn take(&mut self, frame: &[u8]) -> Result<(), End> {
-        let Ok(supply) = codec::decode::<Supply>(frame) else {
-            return Err(End::Over("it sent something that is no frame".to_owned()));
-        };
+        let supply = codec::decode::<Supply>(frame);
+        let supply =
+            supply.map_err(|error| End::Over(self.shared.cannot_read("the log", &error)))?;
         let taken = match supply {
             Supply::Alive(alive) => {
                 self.note(alive);
@@ -313,7 +316,7 @@ impl Stream<'_> {
             return Some("this node votes");
         }
         let (since, alive) = shared.upstream.stands()?;
-        let patience = sources::stale_after(shared.timing.election_max);
+        let patience = sources::stale_after(shared.timing().election_max);
         // A source that was taken as the last resort is left only after a while.
         if since <= patience {
             return None;

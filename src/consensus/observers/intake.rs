@@ -110,6 +110,7 @@ impl<'a> Intake<'a> {
             return Err("it sent entries that no leader could have sent".to_owned());
         }
         let shared = self.shared;
+        shared.check_entries(&request)?;
         let lane = self.lane.get_or_insert_with(|| open(shared));
         let Some(outbox) = &lane.outbox else {
             return Err("the way into the engine is closed".to_owned());
@@ -155,7 +156,7 @@ impl<'a> Intake<'a> {
     pub(crate) fn chunk(&mut self, chunk: &[u8]) -> Result<(), String> {
         let begun = self.begun.as_mut().ok_or("it sent a chunk of no snapshot")?;
         begun.chunks = begun.chunks.saturating_add(1);
-        let fed = begun.restore.feed(chunk).map_err(|error| error.to_string());
+        let fed = begun.restore.feed(chunk).map_err(|e| self.shared.cannot_read("a snapshot", &e));
         let saved = begun.saving.as_mut().map_or(Ok(()), |saving| saving.put(chunk));
         let taken = fed.and(saved.map_err(|error| error.to_string()));
         if taken.is_err() {
@@ -170,6 +171,7 @@ impl<'a> Intake<'a> {
         let begun = self.begun.take().ok_or("it ended no snapshot")?;
         let Begin { vote, meta, restore, saving, chunks } = begun;
         let keyspace = restore.finish().map_err(|error| error.to_string())?;
+        self.shared.check_level("a snapshot", keyspace.level())?;
         let last = meta.last_log_id.ok_or("it sent a snapshot of nothing")?;
         let raft = self.shared.raft();
         let committed = raft.metrics().borrow_watched().local_committed;

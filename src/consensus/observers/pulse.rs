@@ -8,7 +8,6 @@ use std::time::Duration;
 
 use super::shared::Observers;
 use crate::consensus::config::Timing;
-use crate::time::beat;
 
 /// The time between two heartbeats while a majority answers each.
 fn period(timing: &Timing) -> Duration {
@@ -17,10 +16,10 @@ fn period(timing: &Timing) -> Duration {
 
 /// Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
-    let period = period(&shared.timing);
-    let mut beats = beat::every(period);
+    let mut beats = shared.ticker(period);
     loop {
         beats.tick().await;
+        let period = period(&shared.timing());
         let is_leader = shared.is_leader();
         // An observer hears of beats late, and has no timer that could be due.
         let is_missed = (is_leader || shared.votes()) && shared.freshness().0 > period * 3 / 2;

@@ -69,7 +69,7 @@ impl Observers {
             fed_max: self.config.followers_max.max(1),
             fed_by_leader_max: self.config.followers_of_leader_max,
             depth,
-            is_fresh: age <= sources::stale_after(self.timing.election_max),
+            is_fresh: age <= sources::stale_after(self.timing().election_max),
         };
         sources::admit(&supplier, urgency)
     }
@@ -259,7 +259,7 @@ impl Feed<'_> {
     }
 
     fn due(&self) -> Duration {
-        self.shared.timing.heartbeat
+        self.shared.timing().heartbeat
     }
 
     fn advance(&mut self, next: u64) -> Result<(), Error> {

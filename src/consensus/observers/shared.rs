@@ -82,7 +82,7 @@ impl Observers {
 
     /// Tells whether this node has a leader that a quorum answers, as far as it can know.
     pub(crate) fn is_led(&self) -> bool {
-        let most = self.timing.election_max;
+        let most = self.timing().election_max;
         if self.is_leader() {
             return self.freshness().0 <= most;
         }

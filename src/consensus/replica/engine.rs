@@ -36,7 +36,8 @@ pub(crate) enum Phase {
 /// What every engine of this node is made of.
 #[derive(Debug)]
 pub(crate) struct Engines {
-    pub(crate) settings: Arc<openraft::Config>,
+    /// The times of the engine that was started last.
+    timing: parking_lot::Mutex<Timing>,
     pub(crate) phase: watch::Sender<Phase>,
     /// The gate of the present engine's way to the state.
     pub(crate) gate: parking_lot::Mutex<ApplyGate>,
@@ -45,16 +46,20 @@ pub(crate) struct Engines {
 }
 
 impl Engines {
-    pub(crate) fn new(settings: openraft::Config) -> Self {
+    pub(crate) fn new(timing: Timing) -> Self {
         Self {
-            settings: Arc::new(settings),
+            timing: parking_lot::Mutex::new(timing),
             phase: watch::Sender::new(Phase::Running(0)),
             gate: parking_lot::Mutex::default(),
             turn: tokio::sync::Mutex::new(0),
         }
     }
 
-    /// Starts an engine on what the log and the state hold.
+    pub(crate) fn timing(&self) -> Timing {
+        *self.timing.lock()
+    }
+
+    /// Starts an engine on what the log and the state hold, with the times in effect.
     pub(crate) async fn start(
         &self,
         node: NodeId,
@@ -63,11 +68,14 @@ impl Engines {
         snapshots: &Snapshots,
         state: &Arc<State>,
     ) -> Result<Raft, Error> {
+        let timing = Timing::of(&state.followed.borrow().in_effect);
+        let settings = Arc::new(settings(&links.config, &timing)?);
+        *self.timing.lock() = timing;
         let gate = ApplyGate::default();
         *self.gate.lock() = gate.clone();
         let machine = Machine::new(Arc::clone(state), gate, snapshots.clone());
         let network = Network { links: Arc::clone(links), state: Arc::clone(state) };
-        let raft = Raft::new(node, Arc::clone(&self.settings), network, log.clone(), machine).await;
+        let raft = Raft::new(node, settings, network, log.clone(), machine).await;
         raft.map_err(|error| {
             disk_error(log, snapshots).unwrap_or_else(|| Error::Fatal(error.to_string()))
         })
@@ -83,7 +91,7 @@ pub(crate) fn disk_error(log: &LogStore, snapshots: &Snapshots) -> Option<Error>
 ///
 /// # Errors
 /// [`Error::Fatal`] when they contradict each other.
-pub(crate) fn settings(config: &Config, timing: &Timing) -> Result<openraft::Config, Error> {
+fn settings(config: &Config, timing: &Timing) -> Result<openraft::Config, Error> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let engine = openraft::Config {
         cluster_name: "quorate".to_owned(),

@@ -20,7 +20,7 @@ use crate::codec;
 use crate::consensus::config::Config;
 use crate::host::Host;
 use crate::ids::{FormationId, GroupId, NodeId, Placement};
-use crate::transport::{Class, Peer, Purpose, Transport};
+use crate::transport::{Class, Peer, Purpose, TERMS_SINCE, Transport};
 
 /// The one Raft group there is today.
 const GROUP: GroupId = GroupId(0);
@@ -109,6 +109,11 @@ impl Links {
     /// Tells whether a peer can commit entries itself. During a rolling upgrade it may not.
     pub(crate) fn knows_shortcuts(&self, peer: &Peer) -> bool {
         self.transport.version(peer).is_some_and(|version| version >= SHORTCUTS_SINCE)
+    }
+
+    /// Tells whether the link to a peer speaks a protocol with feature levels.
+    pub(crate) fn knows_levels(&self, peer: &Peer) -> bool {
+        self.transport.version(peer).is_none_or(|version| version >= TERMS_SINCE)
     }
 
     pub(crate) fn is_formation(&self, formation: FormationId) -> bool {

@@ -19,9 +19,10 @@ use tokio::sync::oneshot;
 
 use super::background_drop::BackgroundDrop;
 use super::raft::{LogEntry, LogId, Types, Vote};
+use super::settings::Followed;
 use super::witness::{self, Opened, Seen, Stand, Witness};
 use crate::codec;
-use crate::command::Request;
+use crate::command::{Level, Request};
 use crate::ids::{FormationId, NodeId};
 use crate::storage::{Error, LogWriter, MemoryLog, Recovered, Write};
 
@@ -38,6 +39,8 @@ const VOTE: u8 = 2;
 const COMMITTED: u8 = 3;
 const FORMATION: u8 = 4;
 const GENERATION: u8 = 5;
+/// With the number of the start that wrote them. Release 0.2.0 keeps this value unread, and starts with its own settings.
+const SETTINGS: u8 = 6;
 
 #[derive(Debug, Default)]
 struct Memory {
@@ -50,6 +53,8 @@ struct Memory {
     members_changed: u64,
     /// The number of the last start.
     generation: Option<u64>,
+    /// The shared settings that this node followed last.
+    settings: Option<Followed>,
     /// Values that go to the disk with the next entries or vote.
     unwritten: BTreeMap<u8, Bytes>,
 }
@@ -89,6 +94,11 @@ impl LogStore {
             let entry: Option<LogEntry> = codec::decode(&bytes).ok();
             let entry = entry.filter(|entry| entry.index() == index);
             let entry = entry.ok_or_else(strange("an entry that this version does not know"))?;
+            if let openraft::EntryPayload::Normal(proposal) = &entry.payload
+                && proposal.0.raises_to() > Some(Level::NEWEST)
+            {
+                return Err(strange("a feature level that only a later version supports")());
+            }
             let size = size_on_disk(&entry);
             let pushed = memory.log.push(index, entry, size);
             pushed.map_err(|_| strange("an entry out of its order")())?;
@@ -106,6 +116,10 @@ impl LogStore {
         }
         if let Some(bytes) = slot(GENERATION) {
             memory.generation = Some(codec::decode(bytes).map_err(|_| wrong())?);
+        }
+        if let Some(bytes) = slot(SETTINGS) {
+            let (generation, settings) = codec::decode(bytes).map_err(|_| wrong())?;
+            memory.settings = (memory.generation == generation).then_some(settings);
         }
         if let Some((_, id)) = &recovered.purged {
             memory.purged = Some(codec::decode(id).map_err(|_| wrong())?);
@@ -247,6 +261,27 @@ impl LogStore {
         self.0.stand.tell(|| Seen::Formation(formation));
     }
 
+    /// The shared settings that this node followed last, unless a release without them has run on this disk since.
+    pub(crate) fn settings(&self) -> Option<Followed> {
+        self.0.memory.lock().settings
+    }
+
+    /// Notes the shared settings; they are durable together with the next entry or vote.
+    pub(crate) fn set_settings(&self, settings: Followed) {
+        let mut memory = self.0.memory.lock();
+        memory.settings = Some(settings);
+        let value = codec::encode(&(memory.generation, settings));
+        memory.unwritten.insert(SETTINGS, value);
+    }
+
+    /// Prepares for another engine on the same log. It takes all entries for durable, and learns from its leader what is committed
+    /// behind `applied`.
+    pub(crate) async fn rest_at(&self, applied: Option<LogId>) -> Result<(), Error> {
+        self.move_footing();
+        self.0.memory.lock().committed = applied;
+        self.write_through(Vec::new()).await
+    }
+
     /// Begins anew behind `upto`, in one step: no entries, all up to there forgotten, this vote, this formation. What the
     /// entries did must be in a stored snapshot before.
     pub(crate) async fn start_over(
@@ -344,6 +379,9 @@ impl LogStore {
             let last = &mut self.0.memory.lock().generation;
             *last.insert(last.map_or(now, |last| now.max(last.saturating_add(1))))
         };
+        if let Some(settings) = self.settings() {
+            self.set_settings(settings);
+        }
         let value = codec::encode(&generation);
         self.write_through(vec![Write::Set { slot: GENERATION, value }]).await?;
         Ok(generation)

@@ -1,46 +1,67 @@
-//! What a node that comes back with its log does differently from a new one.
+//! What a node does differently when its engine starts again on a log that it had before.
 //!
-//! Owns the time in which it takes part in no election. Does not know the disk. Invariant: a node that has just come back votes for
-//! nobody, itself neither, before every leader that may count on its last word has asked again.
+//! Owns the time in which it takes part in no election. Does not know the disk. Invariant: it votes for nobody, itself neither, before
+//! every lease that it has promised to a leader is over.
 
-use std::sync::Arc;
 use std::time::Duration;
 
+use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::shared::Replica;
+use super::engine::Raft;
+
+/// The longest time for which a voter promises to elect no other leader. It does not depend on the settings, which may change while a
+/// promise holds.
+pub(crate) const PROMISE_MAX: Duration = Duration::from_millis(400);
 
 /// Until when this node takes part in no election.
 ///
-/// A follower holds to a leader for `election_timeout_max` after its last word. A restart forgets that word, and the engine
-/// does not keep it: without this, a node would help to elect another leader while the old one rightly believes
-/// that nobody can be.
+/// A follower holds to a leader for a while after its last word, and the leader's lease counts on that. A new engine has forgotten
+/// that word. Without this, the node could help to elect another leader while the old one still answers reads.
+#[derive(Debug)]
+pub(crate) struct VoteGate(Mutex<Times>);
+
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct VoteGate(Option<Instant>);
+struct Times {
+    closed_until: Instant,
+    promised_until: Instant,
+}
 
 impl VoteGate {
-    /// Shut for `time` if this node was here before.
-    pub(crate) fn new(was_here: bool, time: Duration) -> Self {
-        Self(was_here.then(|| Instant::now() + time))
+    /// Closed for as long as the process before this one may have promised.
+    pub(crate) fn new(promised: Duration) -> Self {
+        let until = Instant::now() + promised;
+        Self(Mutex::new(Times { closed_until: until, promised_until: until }))
     }
 
     /// Tells whether this node may vote.
-    pub(crate) fn is_open(self) -> bool {
-        self.0.is_none_or(|until| Instant::now() >= until)
+    pub(crate) fn is_open(&self) -> bool {
+        Instant::now() >= self.0.lock().closed_until
     }
-}
 
-/// Lets this node stand for election once the gate is open.
-pub(crate) async fn open(gate: VoteGate, replica: Arc<Replica>) {
-    let Some(until) = gate.0 else {
-        return;
-    };
-    let raft = replica.raft();
-    // Alone, it is the only one that could elect another leader.
-    if replica.voters().iter().all(|voter| *voter == replica.node) {
-        return;
+    /// Notes that a promise is about to be given.
+    pub(crate) fn promise(&self) {
+        let mut times = self.0.lock();
+        times.promised_until = times.promised_until.max(Instant::now() + PROMISE_MAX);
     }
-    raft.runtime_config().elect(false);
-    tokio::time::sleep_until(until).await;
-    raft.runtime_config().elect(true);
+
+    /// Closes until all promises are over, and gives that time. To be called when the engine has stopped.
+    pub(crate) fn close(&self) -> Instant {
+        let mut times = self.0.lock();
+        times.closed_until = times.promised_until;
+        times.closed_until
+    }
+
+    /// Keeps a new engine from standing for election while the gate is closed.
+    pub(crate) fn hold(&self, raft: Raft) {
+        if self.is_open() {
+            return;
+        }
+        raft.runtime_config().elect(false);
+        let until = self.0.lock().closed_until;
+        tokio::spawn(async move {
+            tokio::time::sleep_until(until).await;
+            raft.runtime_config().elect(true);
+        });
+    }
 }

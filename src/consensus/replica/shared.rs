@@ -20,17 +20,21 @@ use super::lease::{Begun, Lease};
 use super::links::Links;
 use super::log::LogStore;
 use super::raft::{LogId, StoredMembership};
+use super::restart::VoteGate;
+use super::settings::{Followed, Own, Ticker};
 use super::snapshots::Snapshots;
 use super::state::State;
+use super::unreadable::Unreadable;
 use super::yield_promise::YieldPromise;
-use crate::consensus::config::{Config, Timing};
-use crate::ids::{NodeId, Placement};
+use crate::command::settings::Settings;
+use crate::consensus::config::{Config, Timing, Voting};
+use crate::ids::{FormationId, NodeId, Placement};
 use crate::time::Clock;
 
 /// One replica.
 pub(crate) struct Replica {
     pub(crate) config: Config,
-    pub(crate) timing: Timing,
+    pub(crate) own: Own,
     pub(crate) node: NodeId,
     pub(crate) placement: Placement,
     pub(crate) clock: Clock,
@@ -42,6 +46,8 @@ pub(crate) struct Replica {
     pub(crate) state: Arc<State>,
     pub(crate) yield_promise: YieldPromise,
     pub(crate) lease: Lease,
+    pub(crate) gate: VoteGate,
+    pub(crate) unreadable: Unreadable,
     pub(crate) rng: Mutex<StdRng>,
 }
 
@@ -49,6 +55,47 @@ impl Replica {
     /// The engine.
     pub(crate) fn raft(&self) -> Raft {
         self.engine.read().clone()
+    }
+
+    /// The shared settings in effect here.
+    pub(crate) fn settings(&self) -> Settings {
+        self.state.followed.borrow().in_effect
+    }
+
+    pub(crate) fn timing(&self) -> Timing {
+        Timing::of(&self.settings())
+    }
+
+    pub(crate) fn voting(&self) -> Voting {
+        Voting::of(&self.settings())
+    }
+
+    /// Ticks at a period that follows the times in effect.
+    pub(crate) fn ticker(&self, period: fn(&Timing) -> Duration) -> Ticker {
+        Ticker::new(self.state.followed.subscribe(), period)
+    }
+
+    /// Goes into a formation with these settings. The settings of a node that has a log stay.
+    pub(crate) fn enter(&self, formation: FormationId, settings: Followed) {
+        if !self.is_formed() {
+            self.state.inherit(settings);
+        }
+        self.log.set_settings(*self.state.followed.borrow());
+        self.links.set_formation(formation);
+        self.tell_terms();
+    }
+
+    /// Tells the transport and the disk what this node follows now.
+    pub(crate) fn tell_terms(&self) {
+        // Held to the end, so that older settings cannot overtake newer ones.
+        let followed = self.state.followed.borrow();
+        let is_settled = self.links.formation().is_some();
+        self.log.set_settings(*followed);
+        self.links.transport.set_terms(self.own.terms(
+            self.state.level(),
+            &followed.first,
+            is_settled,
+        ));
     }
 
     /// What a lease on reads is judged by, as it is now.

@@ -14,8 +14,10 @@ use super::cluster_time::ClusterTime;
 use super::long::Long;
 use super::raft::{LogId, SnapshotMeta, StoredMembership};
 use super::recorder::Recorder;
+use super::settings::Followed;
 use super::witness::{self, Deed, Look, Stand};
-use crate::command::{Entry, Request};
+use crate::command::settings::Setting;
+use crate::command::{Entry, Level, Request};
 use crate::consensus::session::notifications::Notifications;
 use crate::consensus::session::pending::Pending;
 use crate::consensus::session::readers::Readers;
@@ -52,6 +54,8 @@ struct Done {
     removed: Removed,
     grown: Grown,
     offset: Option<UnixOffset>,
+    /// Whether the level or the shared settings have changed.
+    is_reconfigured: bool,
 }
 
 /// The state behind an entry that nobody has seen yet.
@@ -65,7 +69,10 @@ pub(super) struct Forked {
 /// The replicated state on this node.
 #[derive(Debug)]
 pub(crate) struct State {
-    limits: Limits,
+    /// The feature level of the keyspace.
+    pub(crate) level: watch::Sender<Level>,
+    /// The shared settings that this node follows; see `settings.rs`.
+    pub(crate) followed: watch::Sender<Followed>,
     keyspace: RwLock<Keyspace>,
     position: Mutex<Position>,
     /// The index of the last entry applied.
@@ -81,11 +88,21 @@ pub(crate) struct State {
     background: BackgroundDrop,
 }
 
+const fn first_limits(followed: &Followed) -> Limits {
+    Limits { value_max: followed.first.get(Setting::ValueMax) }
+}
+
 impl State {
-    pub(crate) fn new(limits: Limits, pending: Pending, stand: Stand, time: ClusterTime) -> Self {
+    pub(crate) fn new(
+        followed: Followed,
+        pending: Pending,
+        stand: Stand,
+        time: ClusterTime,
+    ) -> Self {
         Self {
-            limits,
-            keyspace: RwLock::new(Keyspace::at_start_of_log(limits)),
+            level: watch::Sender::new(Level::V0_2),
+            followed: watch::Sender::new(followed),
+            keyspace: RwLock::new(Keyspace::at_start_of_log(first_limits(&followed))),
             position: Mutex::default(),
             applied: watch::Sender::new(0),
             sessions: watch::Sender::default(),
@@ -100,8 +117,31 @@ impl State {
         }
     }
 
-    pub(crate) const fn limits(&self) -> Limits {
-        self.limits
+    /// The limits for a state that has no settings of its own yet.
+    pub(crate) fn limits(&self) -> Limits {
+        first_limits(&self.followed.borrow())
+    }
+
+    pub(crate) fn level(&self) -> Level {
+        *self.level.borrow()
+    }
+
+    /// Takes the settings of the cluster that this node is about to be in.
+    pub(super) fn inherit(&self, followed: Followed) {
+        self.keyspace.write().set_first_limits(first_limits(&followed));
+        self.followed.send_if_modified(|own| std::mem::replace(own, followed) != followed);
+    }
+
+    /// Follows the level and the settings of the keyspace. Without a session, the node may still apply settings of long ago.
+    fn follow_keyspace(&self) {
+        let (level, shared) = self.with(|keyspace| (keyspace.level(), keyspace.shared()));
+        self.level.send_if_modified(|own| std::mem::replace(own, level) != level);
+        if self.pending.session().is_some() {
+            self.followed.send_if_modified(|own| {
+                let now = shared.map_or(own.first, |shared| shared.in_effect);
+                std::mem::replace(&mut own.in_effect, now) != now
+            });
+        }
     }
 
     /// Applies one entry of ours; gives what a witness is to be told, if there is one.
@@ -161,15 +201,20 @@ impl State {
         let flags = self.notifications.flags();
         keyspace.set_flags(flags);
         let before = self.stand.is_taken().then(|| witness::before(keyspace, entry));
+        let configured = (keyspace.level(), keyspace.shared());
         let outcome = keyspace.apply(id.index(), entry);
+        let is_reconfigured = configured != (keyspace.level(), keyspace.shared());
         let deed = before.map(|before| witness::deed(entry, &outcome, before, keyspace));
         let (removed, grown) = (keyspace.take_removed(), keyspace.take_grown());
-        Done { flags, outcome, deed, removed, grown, offset: keyspace.offset() }
+        Done { flags, outcome, deed, removed, grown, offset: keyspace.offset(), is_reconfigured }
     }
 
     /// Tells all who wait for it what an entry did.
     fn tell(&self, id: LogId, done: Done) -> Option<Deed> {
-        let Done { flags, mut outcome, deed, removed, grown, offset } = done;
+        let Done { flags, mut outcome, deed, removed, grown, offset, is_reconfigured } = done;
+        if is_reconfigured {
+            self.follow_keyspace();
+        }
         self.time.note_offset(offset);
         self.readers.wake(&grown);
         if removed.is_large() {
@@ -209,7 +254,8 @@ impl State {
     pub(crate) fn show(&self, last: LogId) {
         let look = self.stand.look(last.index());
         if look != Look::Away {
-            let seen = || witness::state(last, look, self.limits, &self.keyspace.read());
+            let limits = self.limits();
+            let seen = || witness::state(last, look, limits, &self.keyspace.read());
             self.stand.tell(seen);
         }
     }
@@ -325,6 +371,7 @@ impl State {
     }
 
     fn publish_sessions(&self) {
+        self.follow_keyspace();
         let peers = self.with(|keyspace| {
             let peer = |(id, session): (&SessionId, &crate::keyspace::Session)| {
                 let peer = SessionPeer { node: session.node, placement: session.placement.clone() };

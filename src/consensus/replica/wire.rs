@@ -14,7 +14,8 @@ use openraft::raft::{
 use serde::{Deserialize, Serialize};
 
 use super::raft::{LogId, SnapshotMeta, Types, Vote};
-use crate::command::Request;
+use super::settings::Followed;
+use crate::command::{Level, Request};
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
 use crate::time::Timestamp;
 
@@ -67,6 +68,20 @@ pub(crate) enum Call {
     KillScript,
     /// As `ReadIndex`. Release 0.2.0 asks for a lease with it, and gets none.
     Lease { node: NodeId, vote: Option<Vote> },
+    /// What do you support, and how are you configured? A leader tells what it knows of the next feature level.
+    Describe { support: Option<Support> },
+    /// Raise the feature level now.
+    Raise { level: Level },
+    /// As `Promise`, and follow my settings.
+    Found { initiator: NodeId, formation: FormationId, settings: Box<Followed> },
+}
+
+/// Whether all members support a higher feature level.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub(crate) enum Support {
+    Lacking,
+    /// They do since this time of the cluster's clock; zero in a new cluster, which does not wait.
+    Since(Timestamp),
 }
 
 /// What the other answers.
@@ -115,6 +130,10 @@ pub(crate) enum Answer {
         index: u64,
         at: Timestamp,
         holds_for: Duration,
+    },
+    /// See `requests/features/members.rs`.
+    Described {
+        json: String,
     },
 }
 

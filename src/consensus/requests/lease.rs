@@ -15,11 +15,12 @@ use tokio::time::timeout;
 use super::shared::Requests;
 use crate::consensus::replica::lease::Held;
 use crate::consensus::replica::raft::Types;
+use crate::consensus::replica::restart::PROMISE_MAX;
 use crate::consensus::replica::wire::Answer;
 use crate::time::Timestamp;
 
 /// How long the engine may take to tell of its leader's last word; one that takes longer promises nothing.
-const PROMISE_MAX: Duration = Duration::from_millis(5);
+const LOOK_MAX: Duration = Duration::from_millis(5);
 /// How long a read waits until this node has applied what it has told others is committed.
 const APPLY_MAX: Duration = Duration::from_millis(100);
 
@@ -66,13 +67,21 @@ impl Requests {
 
     /// Tells the last vote that this node gave, and for how long it surely gives no other.
     pub(crate) async fn tell_vote(&self) -> Answer {
-        let vote = self.given_vote();
+        // Before the look at the engine: the next engine keeps whatever this one promises.
+        self.gate.promise();
+        let (vote, longest) = (self.given_vote(), self.engines.timing().election_max);
         let look = |state: &RaftState<Types>| (*state.vote_ref(), state.vote_last_modified());
-        let heard = match timeout(PROMISE_MAX, self.raft().with_raft_state(look)).await {
+        let heard = match timeout(LOOK_MAX, self.raft().with_raft_state(look)).await {
             Ok(Ok((own, heard))) if own.committed && vote == Some(own) => heard,
             _ => None,
         };
         let since = heard.map_or(Duration::MAX, |at| at.elapsed());
-        Answer::GivenVote { vote, holds_for: self.timing.election_max.saturating_sub(since) }
+        Answer::GivenVote {
+            vote,
+            holds_for: longest
+                .min(self.engines.timing().election_max)
+                .min(PROMISE_MAX)
+                .saturating_sub(since),
+        }
     }
 }

@@ -4,6 +4,7 @@
 //! order of their serials.
 
 pub(super) mod ahead;
+pub(super) mod features;
 pub(super) mod index_queue;
 pub(super) mod lease;
 mod order;

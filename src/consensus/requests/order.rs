@@ -23,6 +23,7 @@ use tokio::time::Instant;
 use super::ahead::{Ahead, Extent, LeaderId, Settings, Turn};
 use super::shared::Requests;
 use crate::codec;
+use crate::command::settings::Setting;
 use crate::command::{Action, Command, Entry, Request};
 use crate::consensus::replica::long::{LONG, aside};
 use crate::consensus::replica::raft::{Proposal, Types};
@@ -113,6 +114,10 @@ impl Requests {
             unreachable!("only batches have scripts")
         };
         let Settings { lua, key_max } = self.order.settings.lock().clone();
+        // The cluster's limit takes the place of the configured one.
+        let mut changed = self.own.configured.differences(self.settings());
+        let is_changed = changed.any(|setting| setting == Setting::KeyMax);
+        let key_max = if is_changed { self.settings().count(Setting::KeyMax) } else { key_max };
         let bytes_max = self.submission_max.saturating_sub(codec::size_of(&requests));
         let limits = ScriptLimits { bytes_max, key_max };
         self.order.patience.begin(lua.time_max);
@@ -184,18 +189,28 @@ impl Requests {
     /// Forks the state once it has everything that was proposed: an entry that is proposed behind that is applied then.
     async fn catch_up(&self) -> Result<Ahead, Refused> {
         let formation = self.links.formation();
-        let tick = Entry { at: self.state.stamp(), action: Action::Tick };
-        let outcome = self.write(tick, None).await?.await;
-        let response = outcome.map_err(|_| Refused::Stopped)?.map_err(|_| Refused::NotLeader)?;
+        let leader = self.apply_proposed().await?;
         // What stands behind the tick is the engine's own.
         let extent = self.extent().await.ok_or(Refused::Stopped)?;
         let keyspace = self.state.with(Keyspace::fork);
-        let (leader, now) = (*response.log_id.committed_leader_id(), Instant::now());
+        let now = Instant::now();
         Ok(Ahead { keyspace, leader, extent, formation, made: now, used: now })
     }
 
+    /// Waits until all that was proposed is applied here. Gives the leadership under which it was.
+    pub(super) async fn apply_proposed(&self) -> Result<LeaderId, Refused> {
+        let tick = Entry { at: self.state.stamp(), action: Action::Tick };
+        let outcome = self.write(tick, None).await?.await;
+        let response = outcome.map_err(|_| Refused::Stopped)?.map_err(|_| Refused::NotLeader)?;
+        Ok(*response.log_id.committed_leader_id())
+    }
+
     /// Gives an entry to the engine; with a leader, only if that one still leads.
-    async fn write(&self, entry: Entry, leader: Option<LeaderId>) -> Result<Outcome, Refused> {
+    pub(super) async fn write(
+        &self,
+        entry: Entry,
+        leader: Option<LeaderId>,
+    ) -> Result<Outcome, Refused> {
         let (responder, outcome) = OneshotResponder::<Types, _>::new_pair();
         let raft = self.raft();
         let mut request = raft.write(Proposal(Arc::new(entry))).responder(responder);

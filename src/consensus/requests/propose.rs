@@ -11,8 +11,9 @@ use tokio::sync::mpsc;
 use super::order::Refused;
 use super::shared::Requests;
 use crate::codec;
-use crate::command::Action;
+use crate::command::{Action, Level};
 use crate::consensus::replica::wire::{Forwarded, Rejected};
+use crate::ids::SessionId;
 use crate::transport::{Error, Inbound};
 
 /// How many batches of one source are in the log but not yet committed.
@@ -32,6 +33,10 @@ pub(crate) async fn run(shared: &Requests, inbox: &mut mpsc::Receiver<Forwarded>
             },
             batch = inbox.recv(), if under_way.len() < UNDER_WAY_MAX => {
                 let Forwarded { session, serial, acknowledged, requests } = batch?;
+                // This leader may have yet to apply the entry that raised the level, or may have gone on without it.
+                if requests.iter().any(|it| it.level() > Level::V0_2 && it.level() > shared.state.level()) {
+                    return Some(serial);
+                }
                 shared.session_clocks.hear(session);
                 shared.settle_unix_time().await;
                 let action = Action::Batch { session, serial, acknowledged, requests };
@@ -51,25 +56,36 @@ pub(crate) async fn run(shared: &Requests, inbox: &mut mpsc::Receiver<Forwarded>
 
 /// Serves another node's writer.
 pub(crate) async fn serve(shared: &Requests, inbound: Inbound) -> Result<(), Error> {
-    let Inbound { mut sender, mut receiver, .. } = inbound;
+    let Inbound { mut sender, mut receiver, remote, .. } = inbound;
     let (outbox, mut inbox) = mpsc::channel(UNDER_WAY_MAX);
+    // Gives what to answer if a batch cannot be read.
     let read = async {
         while let Some(frame) = receiver.receive().await? {
-            let Ok(batch) = codec::decode::<Forwarded>(&frame) else {
-                return Ok(());
-            };
-            if outbox.send(batch).await.is_err() {
-                return Ok(());
+            match codec::decode::<Forwarded>(&frame) {
+                Ok(batch) => _ = outbox.send(batch).await,
+                Err(error) => return Ok(Some(unreadable(shared, &remote.name, &frame, &error))),
             }
         }
-        Ok(())
+        Ok::<_, Error>(None)
     };
-    tokio::select! {
-        refused_from = run(shared, &mut inbox) => {
-            sender.send(codec::encode(&Rejected { refused_from })).await?;
-            sender.finish();
-            Ok(())
-        }
-        ended = read => ended,
+    let refused_from = tokio::select! {
+        refused_from = run(shared, &mut inbox) => refused_from,
+        ended = read => match ended? {
+            Some(refused_from) => refused_from,
+            None => return Ok(()),
+        },
+    };
+    sender.send(codec::encode(&Rejected { refused_from })).await?;
+    sender.finish();
+    Ok(())
+}
+
+/// Logs a batch that cannot be read, once, and gives its serial. Its callers then learn that it had no effect, and later batches go on.
+fn unreadable(shared: &Requests, peer: &str, frame: &[u8], error: &codec::Error) -> Option<u64> {
+    let batch = codec::decode_start::<(SessionId, u64)>(frame).ok().map(|(batch, _)| batch);
+    if shared.unreadable_batch.lock().replace(batch) != Some(batch) {
+        let release = shared.own.release();
+        tracing::error!(peer, %error, "this leader (quorate {release}) cannot read a forwarded write, and refuses it");
     }
+    batch.map(|(_, serial)| serial)
 }

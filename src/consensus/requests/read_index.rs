@@ -167,7 +167,7 @@ impl Requests {
         let voters: BTreeSet<_> = footing.configs.iter().flatten().copied().collect();
         let others = voters.into_iter().filter(|id| *id != self.node);
         let mut told: FuturesUnordered<_> = others.map(|id| self.vote_of(id)).collect();
-        let mut promised = self.timing.election_max;
+        let mut promised = self.timing().election_max;
         while !footing.is_majority(&with_it) {
             let (voter, vote, holds_for) = told.next().await?;
             if vote == Some(footing.vote) {

@@ -20,6 +20,9 @@ struct Inner {
     /// When this node last looked as the leader; none when it did not lead.
     looked: Option<Instant>,
     heard: BTreeMap<SessionId, Instant>,
+    /// The timeout that sessions have, and when the setting was last that long. A shorter one counts only after that time, in which
+    /// each node has either learnt of it or was silent for too long anyway.
+    timeout: Option<(Duration, Instant)>,
 }
 
 /// The leader's memory of who was heard of when.
@@ -57,8 +60,10 @@ impl SessionClocks {
         if let Some(mine) = replica.state.pending.session() {
             inner.heard.insert(mine, now);
         }
-        let is_silent =
-            |heard: &Instant| now.duration_since(*heard) > replica.timing.session_timeout;
+        let setting = replica.timing().session_timeout;
+        let longer = inner.timeout.filter(|(longer, at)| *longer > setting && now - *at < *longer);
+        let (timeout, _) = *inner.timeout.insert(longer.unwrap_or((setting, now)));
+        let is_silent = |heard: &Instant| now.duration_since(*heard) > timeout;
         inner.heard.iter().filter(|(_, heard)| is_silent(heard)).map(|(id, _)| *id).collect()
     }
 

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
+use super::features::review;
 use super::shared::Requests;
 use crate::command::Action;
 use crate::consensus::observers::compaction::trim_log;
@@ -47,6 +48,7 @@ impl Requests {
         node: NodeId,
         placement: Placement,
     ) -> Answer {
+        review::before_session(self).await;
         let proposed = self.propose(Action::Open { nonce, node, placement }).await;
         if !matches!(proposed, Answer::Done) {
             return proposed;
@@ -81,7 +83,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
         for session in silent {
             // It may have spoken while another one was ended.
             let heard = shared.session_clocks.heard(session);
-            if heard.is_some_and(|heard| heard > shared.timing.session_timeout) {
+            if heard.is_some_and(|heard| heard > shared.timing().session_timeout) {
                 end_session(&shared, session).await;
             }
         }
@@ -98,17 +100,17 @@ pub(crate) async fn run(shared: Arc<Requests>) {
 
 async fn end_session(shared: &Requests, session: SessionId) {
     let node = shared.state.with(|keyspace| keyspace.sessions().get(&session).map(|s| s.node));
-    let timeout = shared.timing.session_timeout;
+    let timeout = shared.timing().session_timeout;
     tracing::warn!(%session, ?node, ?timeout, "ending a session that was silent for too long");
     shared.propose(Action::Expire { session }).await;
 }
 
 /// The task that keeps this node's session alive at the leader. Runs until the node is dropped.
 pub(crate) async fn keep_session(shared: Arc<Requests>) {
-    let every = shared.timing.session_timeout / 4;
-    let mut ticks = beat::every(every);
+    let mut ticks = shared.ticker(|timing| timing.session_timeout / 4);
     loop {
         ticks.tick().await;
+        let every = shared.timing().session_timeout / 4;
         let (Some(session), Some((leader, placement))) =
             (shared.state.pending.known_session(), shared.leader())
         else {

@@ -9,12 +9,14 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 
 use super::ahead::Order;
+use super::features::Features;
 use super::index_queue::IndexQueue;
 use super::session_clocks::SessionClocks;
 use crate::command::Action;
 use crate::consensus::observers::shared::Observers;
 use crate::consensus::replica::wire::Answer;
 use crate::consensus::session::clients::Clients;
+use crate::ids::SessionId;
 
 /// What the tasks of this room share, over that of the observers.
 pub(crate) struct Requests {
@@ -23,8 +25,11 @@ pub(crate) struct Requests {
     pub(crate) clients: Clients,
     pub(crate) read_indexes: IndexQueue,
     pub(crate) order: Order,
+    pub(crate) features: Features,
     /// When a leader last answered about this node's session, or it was opened.
     pub(crate) renewed: Mutex<Instant>,
+    /// The session and serial of the last forwarded batch that could not be read, if even those could.
+    pub(crate) unreadable_batch: Mutex<Option<Option<(SessionId, u64)>>>,
     /// The most bytes of one submission.
     pub(crate) submission_max: usize,
 }

@@ -11,7 +11,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::shared::Requests;
 use crate::codec;
-use crate::command::{BoundCommand, Command, Operation, Reply, Request};
+use crate::command::{BoundCommand, Command, Level, Operation, Reply, Request};
 use crate::consensus::error::Error;
 use crate::consensus::session::batch::Submission;
 use crate::consensus::session::receipts::Settling;
@@ -25,8 +25,33 @@ const ALONE: Duration = Duration::from_millis(5);
 /// How long a request that failed waits before it is tried again.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Submits requests that take effect in their order, next to each other, and gives their replies.
+/// Submits requests that take effect in their order, next to each other, and gives their replies. A request above the feature level
+/// raises it first, or gets an error and enters no batch.
 pub(crate) async fn submit(
+    shared: &Requests,
+    submissions: &mpsc::Sender<Submission>,
+    mut requests: Vec<Request>,
+    deadline: Instant,
+) -> Result<Vec<Reply>, Error> {
+    let needed = requests.iter().map(Request::level).fold(Level::V0_2, Level::max);
+    if needed == Level::V0_2 || needed <= shared.state.level() {
+        return enqueue(shared, submissions, requests, deadline).await;
+    }
+    let Err(refusal) = Box::pin(shared.require(needed, deadline)).await? else {
+        return enqueue(shared, submissions, requests, deadline).await;
+    };
+    let level = shared.state.level();
+    let are_taken: Vec<_> = requests.iter().map(|request| request.level() <= level).collect();
+    requests.retain(|request| request.level() <= level);
+    let mut replies = Vec::new().into_iter();
+    if !requests.is_empty() {
+        replies = enqueue(shared, submissions, requests, deadline).await?.into_iter();
+    }
+    let reply = |is_taken| if is_taken { replies.next() } else { Some(refusal.clone().into()) };
+    are_taken.into_iter().map(reply).collect::<Option<_>>().ok_or(Error::Unknown)
+}
+
+async fn enqueue(
     shared: &Requests,
     submissions: &mpsc::Sender<Submission>,
     requests: Vec<Request>,

@@ -8,6 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
+use crate::consensus::replica::settings::Followed;
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::wire::Answer;
 use crate::ids::{FormationId, NodeId};
@@ -34,6 +35,21 @@ impl FirstPromise {
         initiator: NodeId,
         formation: FormationId,
     ) -> Answer {
+        let own = *replica.state.followed.borrow();
+        self.promise_with(replica, initiator, formation, own)
+    }
+
+    /// The same, and takes the settings of the initiator.
+    pub(crate) fn promise_with(
+        &self,
+        replica: &Replica,
+        initiator: NodeId,
+        formation: FormationId,
+        settings: Followed,
+    ) -> Answer {
+        if !settings.is_valid() {
+            return Answer::Refused { reason: "its settings cannot be used".to_owned() };
+        }
         let mut promise = self.0.lock();
         let is_free = promise.is_none_or(|held| {
             held.formation == formation
@@ -43,7 +59,7 @@ impl FirstPromise {
             return Answer::Refused { reason: "promised to another formation".to_owned() };
         }
         *promise = Some(Promise { initiator, formation, at: Instant::now() });
-        replica.links.set_formation(formation);
+        replica.enter(formation, settings);
         Answer::Done
     }
 
@@ -54,6 +70,7 @@ impl FirstPromise {
         if is_held && replica.log.size().0 == 0 {
             *promise = None;
             replica.links.set_formation(FormationId::NONE);
+            replica.tell_terms();
         }
         Answer::Done
     }

@@ -15,6 +15,9 @@ use crate::ids::{FormationId, NodeId, Placement};
 /// How long one call of a formation may take.
 const CALL_MAX: Duration = Duration::from_secs(2);
 
+/// How many members are asked for the settings of their cluster at once.
+const ASKED_MAX: usize = 16;
+
 /// What a first formation waits for, and how many of those vote; the others follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expect {
@@ -39,7 +42,9 @@ async fn initialize(
     formation: FormationId,
     members: BTreeMap<NodeId, Placement>,
 ) -> Result<(), Error> {
-    shared.links.set_formation(formation);
+    let own = *shared.state.followed.borrow();
+    shared.enter(formation, own);
+    shared.features.found();
     let count = members.len();
     shared.raft().initialize(members).await.map_err(|error| Error::Fatal(error.to_string()))?;
     tracing::info!(%formation, voters = count, "formed a cluster");
@@ -71,7 +76,7 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
     let formed = formed.filter(|(_, formation)| !own.follows(*formation));
     let formed = formed.max_by_key(|(_, formation)| (*formation == own, formation.epoch));
     if let Some((member, formation)) = formed {
-        join(shared, member, formation);
+        join(shared, others, member, formation).await;
         meet(shared, others);
         return;
     }
@@ -104,8 +109,14 @@ async fn initiate(shared: &Survival, members: BTreeMap<NodeId, Placement>, voter
     let ask = |(id, placement): (&NodeId, &Placement)| {
         let peer = shared.links.peer(*id, placement);
         async move {
-            let call = Call::Promise { initiator, formation };
-            matches!(shared.links.call_unformed(&peer, &call, CALL_MAX).await, Ok(Answer::Done))
+            let settings = Box::new(*shared.state.followed.borrow());
+            let call = Call::Found { initiator, formation, settings };
+            let mut answer = shared.links.call_unformed(&peer, &call, CALL_MAX).await;
+            if !shared.links.knows_levels(&peer) {
+                let call = Call::Promise { initiator, formation };
+                answer = shared.links.call_unformed(&peer, &call, CALL_MAX).await;
+            }
+            matches!(answer, Ok(Answer::Done))
         }
     };
     let promised = join_all(others().map(ask)).await;
@@ -129,14 +140,26 @@ async fn initiate(shared: &Survival, members: BTreeMap<NodeId, Placement>, voter
 }
 
 /// Takes the formation of a cluster that there is, so that this node follows it; see `follow`.
-fn join(shared: &Survival, member: &Candidate, formation: FormationId) {
+async fn join(shared: &Survival, others: &[Candidate], member: &Candidate, formation: FormationId) {
     let address = member.placement.address;
     if shared.is_formed() && !shared.links.is_formation(formation) {
         let own = shared.links.formation();
         tracing::error!(%own, other = %formation, %address, "met another cluster of the same name; staying apart");
         return;
     }
-    shared.links.set_formation(formation);
+    if shared.links.is_formation(formation) {
+        return;
+    }
+    let members = others.iter().filter(|other| other.formation == Some(formation));
+    let members = members.take(ASKED_MAX).map(|other| (other.node, &other.placement));
+    let before = shared.links.formation();
+    // Its settings decide what the first entries of its log do.
+    if let Some(settings) = shared.ask_settings(members).await
+        && shared.links.formation() == before
+        && !shared.is_formed()
+    {
+        shared.enter(formation, settings);
+    }
 }
 
 /// Lets `follow` know who else is in this node's formation.

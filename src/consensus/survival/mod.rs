@@ -11,6 +11,7 @@ pub(super) mod other_formations;
 pub(super) mod rebase;
 pub(super) mod recovery;
 pub(super) mod reform;
+pub(super) mod retiming;
 pub(super) mod shared;
 pub(super) mod silence;
 pub(super) mod survey;

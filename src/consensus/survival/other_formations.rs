@@ -89,7 +89,7 @@ pub(crate) async fn meet(shared: &Survival, met: &OtherFormations, others: &[Can
         let (own, address) = (shared.links.formation(), other.placement.address);
         match judge(own, formation) {
             Relation::Nothing => {}
-            Relation::Later if unled >= shared.timing.election_max * UNLED_ELECTIONS => {
+            Relation::Later if unled >= shared.timing().election_max * UNLED_ELECTIONS => {
                 return reform::follow(shared, formation).await;
             }
             Relation::Later if unled == Duration::ZERO && met.is_due(formation) => {

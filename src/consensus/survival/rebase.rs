@@ -54,6 +54,8 @@ impl Survival {
         let change = async || {
             // From here on nothing can be decided in the old formation.
             let term = self.stop_engine().await;
+            // The other may lead, and answer reads on a lease that this node has just promised.
+            tokio::time::sleep_until(self.gate.close()).await;
             is_taken = self.has_all_of_two_in_log(other).await? && self.claim(other, formation);
             if is_taken {
                 return self.begin_anew(term, Basis::Own, formation).await;
@@ -67,6 +69,22 @@ impl Survival {
             self.elect_alone().await;
         }
         Ok(is_taken)
+    }
+
+    /// Starts the engine again on what it had, with the times in effect.
+    pub(crate) async fn restart_engine(&self) -> Result<(), Error> {
+        let is_alone = self.voters() == [self.node].into();
+        let change = async || {
+            self.stop_engine().await;
+            self.gate.close();
+            self.log.rest_at(self.state.position().0).await.map_err(|e| fatal(&e))
+        };
+        self.replace(|_| !self.engines.timing().is_for_engine(&self.timing()), change).await?;
+        self.gate.hold(self.raft());
+        if is_alone && self.gate.is_open() {
+            self.elect_alone().await;
+        }
+        Ok(())
     }
 
     fn claim(&self, other: NodeId, next: FormationId) -> bool {

@@ -51,13 +51,13 @@ async fn step(shared: &Arc<Survival>) {
     }
     // `deaths` hears of each end from the kernel. Until then the locks need no look.
     if shared.is_led() && shared.dead.borrow().is_empty() && is_caught_up(shared) {
-        loss.silence(true, shared.timing.election_max);
+        loss.silence(true, shared.timing().election_max);
         return loss.rest();
     }
     let mut view = shared.view().await;
     // Who leaves does not go on alone for its last moments.
     let is_patient = view.is_led || shared.leavers().contains(&shared.node);
-    view.silence = loss.silence(is_patient, shared.timing.election_max);
+    view.silence = loss.silence(is_patient, shared.timing().election_max);
     if !view.is_led || !view.has_quorum() {
         // After the look at who is dead: a claimant that was has nothing more to say.
         view.claim = match shared.links.host.claim_over(shared.links.formation()) {

@@ -10,14 +10,12 @@ use tokio::sync::watch;
 
 use super::first_promise::FirstPromise;
 use super::loss::MajorityLoss;
-use crate::consensus::replica::restart::VoteGate;
 use crate::consensus::voters::shared::Voters;
 use crate::ids::NodeId;
 
 /// What the tasks of this room share, over that of the voters.
 pub(crate) struct Survival {
     pub(crate) below: Arc<Voters>,
-    pub(crate) gate: VoteGate,
     pub(crate) first_promise: FirstPromise,
     pub(crate) loss: MajorityLoss,
     /// The nodes whose locks show that their processes have ended, while their sessions are open still.
@@ -33,9 +31,9 @@ impl Deref for Survival {
 }
 
 impl Survival {
-    pub(crate) fn new(below: Arc<Voters>, gate: VoteGate) -> Self {
+    pub(crate) fn new(below: Arc<Voters>) -> Self {
         let (first_promise, loss) = (FirstPromise::default(), MajorityLoss::default());
-        Self { below, gate, first_promise, loss, dead: watch::Sender::default() }
+        Self { below, first_promise, loss, dead: watch::Sender::default() }
     }
 
     /// Notes that this node has come into another formation, and why that was formed if this node did it.

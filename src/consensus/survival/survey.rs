@@ -48,7 +48,7 @@ impl Survival {
             last,
             is_durable: self.log.is_durable(),
             silence: Duration::ZERO,
-            silence_max: self.timing.session_timeout,
+            silence_max: self.timing().session_timeout,
             claim: None,
         }
     }

@@ -3,6 +3,7 @@
 //! Owns the scenarios; each drives the public face of the room. Invariant: every wait has a deadline.
 
 mod append;
+mod features;
 mod intake;
 mod lease;
 mod observers;
@@ -76,6 +77,18 @@ pub(super) async fn start(
     store: Store,
     (voting, host): (Voting, &str),
 ) -> TestNode {
+    let own = Own::of(&Timing::default(), &voting, Limits::default(), 16 << 20);
+    start_as(network, number, config, locks, store, (own, host)).await
+}
+
+async fn start_as(
+    network: &MemoryNetwork,
+    number: u8,
+    config: Config,
+    locks: &Place,
+    store: Store,
+    (own, host): (Own, &str),
+) -> TestNode {
     let (id, is_durable) = (store.node(), store.is_durable());
     let name = format!("node-{number}");
     let secret = Secret::generate([7; 32]);
@@ -90,10 +103,10 @@ pub(super) async fn start(
             .await
             .unwrap();
     let placement = Placement { host: host.to_owned(), ..Placement::new(name, address(number)) };
-    let consensus = Consensus::start(Parts {
+    let parts = Parts {
         config,
         timing: Timing::default(),
-        voting,
+        voting: Voting::default(),
         limits: Limits::default(),
         store,
         placement: placement.clone(),
@@ -103,9 +116,8 @@ pub(super) async fn start(
         rng_seed: [number; 32],
         host: locks.hold(id, is_durable).unwrap(),
         witness: None,
-    })
-    .await
-    .unwrap();
+    };
+    let consensus = Consensus::start_with(parts, own).await.unwrap();
     let serving = consensus.clone();
     tokio::spawn(async move {
         while let Some(inbound) = incoming.accept().await {
@@ -447,7 +459,8 @@ async fn a_session_that_speaks_while_another_is_ended_stays() {
     let at = |node: &TestNode| node.candidate.placement.address;
     nodes.iter().for_each(|node| network.set_link(at(leader), at(node), slow));
     let closely = Duration::from_millis(1);
-    let is_silent = || shared.session_clocks.heard(guests[0]) > Some(shared.timing.session_timeout);
+    let is_silent =
+        || shared.session_clocks.heard(guests[0]) > Some(shared.timing().session_timeout);
     look_until(closely, "their time", is_silent).await;
     let begun = shared.log.last_index();
     look_until(closely, "the end of one", || shared.log.last_index() > begun).await;

@@ -48,7 +48,7 @@ impl StoreBuilder<Types, LogStore, Machine> for Builder {
         let (outbox, _) = notices::channel();
         let pending = Pending::new(node, Clients::default(), 1 << 20, outbox);
         let state = Arc::new(State::new(
-            Limits::default(),
+            crate::consensus::Followed::new(crate::command::settings::Settings::default()),
             pending,
             Stand::default(),
             ClusterTime::new(Clock::system(), 0),

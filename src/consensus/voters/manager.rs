@@ -94,7 +94,7 @@ async fn look(shared: &Voters) -> Duration {
 }
 
 /// Brings the heir up to date and lets it lead.
-async fn hand_over(shared: &Voters, heir: NodeId) {
+pub(crate) async fn hand_over(shared: &Voters, heir: NodeId) {
     let raft = shared.raft();
     let mut metrics = raft.metrics();
     let last = metrics.borrow_watched().last_log_index;
@@ -110,13 +110,13 @@ async fn hand_over(shared: &Voters, heir: NodeId) {
         }
     };
     // One that does not catch up soon gets its chance all the same: it waits for the rest of the log itself.
-    let _late = timeout(shared.timing.election_max, catch_up).await.is_err();
+    let _late = timeout(shared.timing().election_max, catch_up).await.is_err();
     if !shared.transfer_to(heir).await {
         return;
     }
     let mut metrics = raft.server_metrics();
     let handed_over = async { while shared.is_leader() && metrics.changed().await.is_ok() {} };
-    let handed_over = timeout(shared.timing.election_max.saturating_mul(2), handed_over).await;
+    let handed_over = timeout(shared.timing().election_max.saturating_mul(2), handed_over).await;
     if handed_over.is_err() {
         tracing::warn!(%heir, "it did not take leadership over");
     }

@@ -8,7 +8,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::memory::VoterMemory;
-use crate::consensus::config::Voting;
 use crate::consensus::requests::shared::Requests;
 use crate::host::Evidence;
 use crate::ids::NodeId;
@@ -16,7 +15,6 @@ use crate::ids::NodeId;
 /// What the tasks of this room share, over that of the requests.
 pub(crate) struct Voters {
     pub(crate) below: Arc<Requests>,
-    pub(crate) voting: Voting,
     pub(crate) memory: VoterMemory,
     /// The others go on without this node, which is leaving.
     pub(crate) is_let_go: AtomicBool,
@@ -31,8 +29,8 @@ impl Deref for Voters {
 }
 
 impl Voters {
-    pub(crate) fn new(below: Arc<Requests>, voting: Voting) -> Self {
-        Self { below, voting, memory: VoterMemory::default(), is_let_go: AtomicBool::new(false) }
+    pub(crate) fn new(below: Arc<Requests>) -> Self {
+        Self { below, memory: VoterMemory::default(), is_let_go: AtomicBool::new(false) }
     }
 
     /// Who is known to leave, those not counted that have left and come back since.

@@ -96,7 +96,7 @@ fn view(
         let is_strange = is_learner && node.session.is_none();
         node.is_stranger = lasts(&mut term.strangers, is_strange, STRANGER);
         let seen = node.session.and_then(|session| term.sessions.get(&session));
-        let settled_after = shared.voting.replace_after;
+        let settled_after = shared.voting().replace_after;
         node.is_settled = seen.is_some_and(|at| now.duration_since(*at) >= settled_after);
         let left = inner.leavers.get(id).filter(|(_, of)| node.session <= *of);
         node.leaving = left.map(|(since, _)| now.duration_since(*since));
@@ -114,8 +114,8 @@ fn view(
         learners,
         neighbours: neighbours(shared, membership, &nodes),
         nodes,
-        target: shared.voting.target,
-        replace_after: shared.voting.replace_after,
+        target: shared.voting().target,
+        replace_after: shared.voting().replace_after,
     })
 }
 
@@ -127,7 +127,7 @@ fn neighbours(
 ) -> BTreeSet<NodeId> {
     let is_overdue = |id: NodeId| {
         id != shared.node
-            && nodes.get(&id).is_some_and(|node| node.silence > shared.voting.replace_after)
+            && nodes.get(&id).is_some_and(|node| node.silence > shared.voting().replace_after)
     };
     if shared.log.is_durable() || !membership.voter_ids().any(is_overdue) {
         return BTreeSet::new();

@@ -4,6 +4,8 @@
 
 use std::fmt;
 
+use crate::command::settings::Mistake;
+
 /// A configuration that cannot be used. Give up: somebody must change it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -61,6 +63,17 @@ pub enum Error {
         /// The other.
         other: &'static str,
     },
+}
+
+impl From<Mistake> for Error {
+    fn from(mistake: Mistake) -> Self {
+        match mistake {
+            Mistake::Range { key, found, allowed } => Self::Range { key, found, allowed },
+            Mistake::Relation { key, found, rule, other, other_found } => {
+                Self::Relation { key, found, rule, other, other_found }
+            }
+        }
+    }
 }
 
 impl Error {

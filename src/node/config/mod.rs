@@ -19,6 +19,7 @@ use serde::{Deserialize, Deserializer, Serialize};
 pub use self::bridge::BridgeConfig;
 pub use self::error::Error;
 pub use self::password::Password;
+pub(super) use self::relations::FRAME_MARGIN;
 pub use self::tables::{ClusterConfig, NodeConfig};
 use super::bind::Bind;
 use crate::consensus;

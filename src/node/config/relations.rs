@@ -2,14 +2,13 @@
 //!
 //! Owns what must hold between rooms. Changes nothing. Invariant: each refusal names both keys and both values.
 
-use std::time::Duration;
-
 use bytesize::ByteSize;
 
 use super::{Error, File};
+use crate::command::Level;
 
 /// What a frame holds beside the largest value: its key, its names and its numbers.
-const FRAME_MARGIN: ByteSize = ByteSize::mib(1);
+pub(crate) const FRAME_MARGIN: ByteSize = ByteSize::mib(1);
 
 /// What Lua needs for any script.
 const LUA_MIN: ByteSize = ByteSize::mib(1);
@@ -63,9 +62,6 @@ impl<R, H> File<R, H> {
                 }
             }
         }
-        if ![1, 3, 5].contains(&cluster.voters_target) {
-            return Err(Error::range("cluster.voters_target", cluster.voters_target, "1, 3 or 5"));
-        }
         if !(1..=NODES_MAX).contains(&cluster.bootstrap_expect) {
             let allowed = "a number from 1 to 128";
             return Err(Error::range(
@@ -74,26 +70,9 @@ impl<R, H> File<R, H> {
                 allowed,
             ));
         }
-        if cluster.heartbeat_interval < Duration::from_millis(5) {
-            let found = format!("{:?}", cluster.heartbeat_interval);
-            return Err(Error::range("cluster.heartbeat_interval", found, "at least 5ms"));
-        }
-        let heartbeat = ("cluster.heartbeat_interval", cluster.heartbeat_interval);
-        let shortest = ("cluster.election_timeout_min", cluster.election_timeout_min);
-        let longest = ("cluster.election_timeout_max", cluster.election_timeout_max);
-        if heartbeat.1 > shortest.1 / 2 {
-            return Err(Error::relation(heartbeat, "at most half of", shortest));
-        }
-        if shortest.1 >= longest.1 {
-            return Err(Error::relation(shortest, "less than", longest));
-        }
-        let session = ("cluster.session_timeout", cluster.session_timeout);
-        if session.1 < longest.1 {
-            return Err(Error::relation(session, "at least", longest));
-        }
-        let replace = ("cluster.voter_replace_after", cluster.voter_replace_after);
-        if replace.1 < session.1 {
-            return Err(Error::relation(replace, "at least", session));
+        cluster.shared().check()?;
+        if let Some(level) = cluster.feature_level_max.filter(|it| *it < Level::V0_2.number()) {
+            return Err(Error::range("cluster.feature_level_max", level, "at least 2"));
         }
         if cluster.secret_file_previous.is_some() && !cluster.has_secret() {
             let (key, missing) = ("cluster.secret_file_previous", "cluster.secret_file");
@@ -166,11 +145,7 @@ impl<R, H> File<R, H> {
 
     fn check_sizes(&self) -> Result<(), Error> {
         let (cluster, transport) = (&self.cluster, &self.transport);
-        let key = ("cluster.key_max", cluster.key_max);
         let value = ("cluster.value_max", cluster.value_max);
-        if key.1 > value.1 {
-            return Err(Error::relation(key, "at most", value));
-        }
         let frames = &transport.frame_max;
         for frame in [
             ("transport.frame_max.append", frames.append),

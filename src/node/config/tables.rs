@@ -1,7 +1,7 @@
 //! The tables that belong to no single room: `[cluster]` and `[node]`.
 //!
-//! Owns their keys and defaults. Does not hold relations between them. Invariant: what must be equal on all nodes is in
-//! [`ClusterConfig::settings`], which the hello between two nodes compares.
+//! Owns their keys and defaults. Does not hold relations between them. Invariant: what the cluster's log decides is in
+//! [`ClusterConfig::shared`].
 
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -10,11 +10,14 @@ use std::time::Duration;
 use bytesize::ByteSize;
 use serde::{Deserialize, Serialize};
 
+use crate::command::Level;
+use crate::command::settings::{Setting, Settings, nanoseconds};
+use crate::consensus::{LEVEL_WAIT, as_compared};
 use crate::ids::Label;
 use crate::keyspace::Flags;
 use crate::transport::Secret;
 
-/// `[cluster]`: what all nodes share. What [`ClusterConfig::settings`] lists must be equal on all of them.
+/// `[cluster]`: what all nodes share. A node follows its cluster in what [`ClusterConfig::shared`] lists.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
@@ -59,6 +62,16 @@ pub struct ClusterConfig {
     /// The largest value, and the largest single argument. Default 16 MiB. Raised: a larger write holds up the ones behind it,
     /// and the frames of `[transport]` must hold it. Lowered: larger values get an error.
     pub value_max: ByteSize,
+    /// The highest feature level that this node lets its cluster rise to. Default none. With 2, release 0.2.0 can come back.
+    pub feature_level_max: Option<u16>,
+    /// How long all members must support a feature level before an upgraded cluster rises to it by itself. Default one day.
+    /// Raised: a rollback stays possible for longer. Lowered: corrected results come sooner.
+    #[serde(with = "crate::time::duration_text")]
+    pub feature_level_wait: Duration,
+    /// For tests: lets the node play a release that supports only this level.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub played_level: Option<Level>,
 }
 
 impl Default for ClusterConfig {
@@ -77,28 +90,37 @@ impl Default for ClusterConfig {
             session_timeout: Duration::from_secs(2),
             key_max: ByteSize::kib(64),
             value_max: ByteSize::mib(16),
+            feature_level_max: None,
+            feature_level_wait: LEVEL_WAIT,
+            played_level: None,
         }
     }
 }
 
 impl ClusterConfig {
-    /// Lists the settings that must be equal on all nodes, as the hello between two nodes compares them.
+    /// Gives the values that this configuration has for the shared settings.
+    #[must_use]
+    pub fn shared(&self) -> Settings {
+        Settings::default().with([
+            (Setting::VotersTarget, self.voters_target.into()),
+            (Setting::VoterReplaceAfter, nanoseconds(self.voter_replace_after)),
+            (Setting::HeartbeatInterval, nanoseconds(self.heartbeat_interval)),
+            (Setting::ElectionTimeoutMin, nanoseconds(self.election_timeout_min)),
+            (Setting::ElectionTimeoutMax, nanoseconds(self.election_timeout_max)),
+            (Setting::SessionTimeout, nanoseconds(self.session_timeout)),
+            (Setting::KeyMax, self.key_max.as_u64()),
+            (Setting::ValueMax, self.value_max.as_u64()),
+        ])
+    }
+
+    /// Lists the same as text, as the hello between two nodes carries it.
     #[must_use]
     pub fn settings(&self) -> Vec<(String, String)> {
-        let millis = |duration: Duration| format!("{duration:?}");
-        let bytes = |size: ByteSize| size.as_u64().to_string();
-        [
-            ("cluster.voters_target", self.voters_target.to_string()),
-            ("cluster.voter_replace_after", millis(self.voter_replace_after)),
-            ("cluster.heartbeat_interval", millis(self.heartbeat_interval)),
-            ("cluster.election_timeout_min", millis(self.election_timeout_min)),
-            ("cluster.election_timeout_max", millis(self.election_timeout_max)),
-            ("cluster.session_timeout", millis(self.session_timeout)),
-            ("cluster.key_max", bytes(self.key_max)),
-            ("cluster.value_max", bytes(self.value_max)),
-        ]
-        .map(|(key, value)| (key.to_owned(), value))
-        .to_vec()
+        as_compared(&self.shared())
+    }
+
+    pub(crate) fn supported_level(&self) -> Level {
+        self.played_level.map_or(Level::NEWEST, |level| level.min(Level::NEWEST))
     }
 
     pub(super) const fn has_secret(&self) -> bool {

@@ -124,7 +124,9 @@ async fn cluster(State(node): State<Node>) -> Json<Cluster> {
     let nodes = node.reports().await;
     let mut status = node.status();
     status.lanes.clear();
-    let voters_target = node.config().cluster.voters_target;
+    let voters_target =
+        u16::try_from(node.settings().get(crate::command::settings::Setting::VotersTarget))
+            .unwrap_or(u16::MAX);
     Json(Cluster { status, voters_target, classes: &meter::CLASSES, nodes })
 }
 

@@ -1,0 +1,66 @@
+//! The feature level and the shared settings, as the node sees them.
+//!
+//! Owns passing each change on to the transport, the disk and the log of the program. `requests/features` makes the changes.
+//! Invariant: a node whose configuration is not in effect says so.
+
+use std::sync::Arc;
+
+use super::Consensus;
+use super::replica::shared::Replica;
+use crate::command::Level;
+use crate::command::settings::Settings;
+
+impl Consensus {
+    /// The feature level of this node's state.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.shared.state.level()
+    }
+
+    /// The shared settings that this node follows.
+    #[must_use]
+    pub fn settings(&self) -> Settings {
+        self.shared.settings()
+    }
+
+    /// Why the level does not rise now, if this node leads.
+    pub(crate) fn level_outlook(&self) -> Option<String> {
+        self.shared.features.outlook()
+    }
+
+    /// Why this node cannot apply the log, if it cannot.
+    pub(crate) fn stuck(&self) -> Option<String> {
+        self.shared.stuck()
+    }
+}
+
+/// Passes changes on. Runs until the node is dropped.
+pub(super) async fn run(shared: Arc<Replica>) {
+    let mut levels = shared.state.level.subscribe();
+    let mut changes = shared.state.followed.subscribe();
+    let (mut level, mut settings) = (shared.state.level(), shared.own.configured);
+    loop {
+        shared.tell_terms();
+        let now = (*levels.borrow_and_update(), changes.borrow_and_update().in_effect);
+        if now.0 != level {
+            tracing::info!(from = %level, to = %now.0, "the feature level has changed");
+        }
+        for setting in settings.differences(now.1) {
+            let (key, value) = (setting.key(), now.1.show(setting));
+            if now.1.get(setting) == shared.own.configured.get(setting) {
+                tracing::info!("{key} is {value} now, as in this node's configuration");
+            } else {
+                let own = shared.own.configured.show(setting);
+                tracing::warn!(
+                    "{key} is {value} in the cluster and {own} in this node's configuration; following the cluster until all nodes have one new value"
+                );
+            }
+        }
+        (level, settings) = now;
+        // The senders live as long as the state.
+        let _changed = tokio::select! {
+            changed = levels.changed() => changed,
+            changed = changes.changed() => changed,
+        };
+    }
+}

@@ -1,0 +1,114 @@
+//! The shared settings that this node follows, and what it brings to them.
+//!
+//! Owns which values are in effect here. `keyspace/cluster.rs` has those of the log. Invariant: all nodes of a cluster have the same
+//! first settings, so they apply the entries alike that stand before the log has any.
+//!
+//! ```text
+//! in no cluster          its own configuration
+//! joining or restarting  what a member told it, or what its disk holds
+//! with a session         the settings of the log, from feature level 3 on
+//! ```
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use tokio::sync::watch;
+use tokio::time::Interval;
+
+use crate::command::Level;
+use crate::command::cluster::Capacity;
+use crate::command::settings::{Setting, Settings};
+use crate::consensus::config::Timing;
+use crate::time::beat;
+use crate::transport::Terms;
+
+/// What this node's program and configuration say.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Own {
+    pub(crate) configured: Settings,
+    pub(crate) capacity: Capacity,
+    /// The highest level that it can read and apply.
+    pub(crate) supported: Level,
+    /// The highest level that its operator allows.
+    pub(crate) allowed: Level,
+    /// How long all members must support a level before the cluster rises to it by itself.
+    pub(crate) wait: Duration,
+}
+
+/// The settings of a cluster as one node passes them to another, or keeps them on its disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Followed {
+    /// Those that the cluster began with.
+    pub(crate) first: Settings,
+    pub(crate) in_effect: Settings,
+}
+
+impl Followed {
+    pub(crate) const fn new(settings: Settings) -> Self {
+        Self { first: settings, in_effect: settings }
+    }
+
+    /// Tells whether they can be used: they may come from a peer.
+    pub(crate) fn is_valid(&self) -> bool {
+        self.first.check().is_ok() && self.in_effect.check().is_ok()
+    }
+}
+
+impl Own {
+    /// The terms of this node's links.
+    pub(crate) fn terms(&self, level: Level, first: &Settings, is_settled: bool) -> Terms {
+        Terms {
+            release: self.release().to_owned(),
+            supported: self.supported.number(),
+            level: level.number(),
+            settings: as_compared(first),
+            is_settled,
+        }
+    }
+
+    /// The version of this program, or that of the release which a test lets it play.
+    pub(crate) fn release(&self) -> &'static str {
+        let played = self.supported.release().filter(|_| self.supported < Level::NEWEST);
+        played.unwrap_or(env!("CARGO_PKG_VERSION"))
+    }
+}
+
+/// The settings as release 0.2.0 compares them in a hello. It refuses any other key or text.
+pub(crate) fn as_compared(settings: &Settings) -> Vec<(String, String)> {
+    let text = |setting| match setting {
+        Setting::KeyMax | Setting::ValueMax => settings.get(setting).to_string(),
+        other => settings.show(other),
+    };
+    let known = Setting::all().filter(|setting| *setting <= Setting::ValueMax);
+    known.map(|setting| (setting.key().to_owned(), text(setting))).collect()
+}
+
+/// Ticks at a period that follows the settings.
+#[derive(Debug)]
+pub(crate) struct Ticker {
+    settings: watch::Receiver<Followed>,
+    period: fn(&Timing) -> Duration,
+    ticks: Interval,
+}
+
+impl Ticker {
+    pub(crate) fn new(
+        mut settings: watch::Receiver<Followed>,
+        period: fn(&Timing) -> Duration,
+    ) -> Self {
+        let ticks = beat::every(period(&Timing::of(&settings.borrow_and_update().in_effect)));
+        Self { settings, period, ticks }
+    }
+
+    /// Waits for the next tick. New settings make one at once. Cancel safe.
+    pub(crate) async fn tick(&mut self) {
+        tokio::select! {
+            biased;
+            Ok(()) = self.settings.changed() => {
+                *self = Self::new(self.settings.clone(), self.period);
+                self.ticks.tick().await;
+            }
+            _ = self.ticks.tick() => {}
+        }
+    }
+}

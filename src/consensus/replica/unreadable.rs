@@ -1,0 +1,69 @@
+//! What this node was sent of the log and could not read.
+//!
+//! Owns the reason, which status shows while the node is stuck. Invariant: it is logged once, and forgotten when the node gets on.
+
+use std::fmt::Display;
+
+use openraft::EntryPayload;
+use openraft::raft::AppendEntriesRequest;
+use parking_lot::Mutex;
+
+use super::raft::Types;
+use super::shared::Replica;
+use crate::command::Level;
+use crate::transport;
+
+/// Why the log cannot be applied, and the applied index at which that was found.
+#[derive(Debug, Default)]
+pub(crate) struct Unreadable(Mutex<Option<(u64, String)>>);
+
+impl Replica {
+    /// Notes that `what` cannot be read. Gives the reason.
+    pub(crate) fn cannot_read(&self, what: &str, cause: &dyn Display) -> String {
+        let reason = format!(
+            "this node (quorate {}) cannot read {what} from its cluster: {cause}",
+            self.own.release()
+        );
+        let applied = self.state.applied_index();
+        let before = self.unreadable.0.lock().replace((applied, reason.clone()));
+        if before.is_none_or(|(at, _)| at != applied) {
+            tracing::error!(applied, "{reason}");
+        }
+        reason
+    }
+
+    /// Notes a frame that is too large for this node. Other failures of a stream pass.
+    pub(crate) fn note_failure(&self, error: &transport::Error) {
+        if matches!(error, transport::Error::TooLarge { .. }) {
+            self.cannot_read("a frame", &format_args!("{error}; raise transport.frame_max"));
+        }
+    }
+
+    /// Why this node cannot apply the log, if it has applied nothing since it found out.
+    pub(crate) fn stuck(&self) -> Option<String> {
+        let noted = self.unreadable.0.lock().clone();
+        noted.filter(|(at, _)| *at == self.state.applied_index()).map(|(_, reason)| reason)
+    }
+
+    /// Refuses something of a feature level that this node does not support.
+    pub(crate) fn check_level(&self, what: &str, level: Level) -> Result<(), String> {
+        let supported = self.own.supported;
+        if level <= supported {
+            return Ok(());
+        }
+        let cause = format!("feature level {level} is above its level {supported}; upgrade it");
+        Err(self.cannot_read(what, &cause))
+    }
+
+    /// Refuses entries that raise the level above what this node supports: it would apply later ones differently.
+    pub(crate) fn check_entries(
+        &self,
+        request: &AppendEntriesRequest<Types>,
+    ) -> Result<(), String> {
+        let levels = request.entries.iter().filter_map(|entry| match &entry.payload {
+            EntryPayload::Normal(proposal) => proposal.0.raises_to(),
+            EntryPayload::Blank | EntryPayload::Membership(_) => None,
+        });
+        levels.max().map_or(Ok(()), |level| self.check_level("log entries", level))
+    }
+}

@@ -1,0 +1,223 @@
+//! What each member supports, and how it is configured.
+//!
+//! Owns the question, the answer, and what follows from all answers. Logs nothing. Invariant: a member that does not answer counts as
+//! one that supports nothing new.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use serde::{Deserialize, Serialize};
+
+use crate::command::Level;
+use crate::command::cluster::Capacity;
+use crate::command::settings::Settings;
+use crate::consensus::replica::settings::Followed;
+use crate::consensus::replica::wire::{Answer, Call, Support};
+use crate::consensus::requests::shared::Requests;
+use crate::ids::{NodeId, Placement};
+use crate::time::Timestamp;
+
+/// How long a node may take to describe itself, dialling included.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+/// How many nodes an error names.
+const NAMED_MAX: usize = 8;
+
+/// What a node says about itself. It travels as JSON, so that later releases can add to it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct Description {
+    release: String,
+    supported: Level,
+    allowed: Level,
+    wait: Duration,
+    since: Option<Timestamp>,
+    configured: Settings,
+    capacity: Capacity,
+    followed: Followed,
+}
+
+impl Requests {
+    fn description(&self) -> Description {
+        let own = &self.own;
+        Description {
+            release: own.release().to_owned(),
+            supported: own.supported,
+            allowed: own.allowed,
+            wait: own.wait,
+            since: *self.features.since.lock(),
+            configured: own.configured,
+            capacity: own.capacity,
+            followed: *self.state.followed.borrow(),
+        }
+    }
+
+    /// Takes the leader's word on the next level, and describes this node.
+    pub(crate) fn describe(&self, support: Option<Support>) -> Answer {
+        match support {
+            Some(Support::Since(since)) => *self.features.since.lock() = Some(since),
+            Some(Support::Lacking) => *self.features.since.lock() = None,
+            None => {}
+        }
+        match serde_json::to_string(&self.description()) {
+            Ok(json) => Answer::Described { json },
+            Err(error) => Answer::Refused { reason: error.to_string() },
+        }
+    }
+
+    /// Asks one node; none if it does not answer.
+    async fn ask_node(
+        &self,
+        node: NodeId,
+        placement: &Placement,
+        support: Option<Support>,
+    ) -> Option<Description> {
+        if node == self.node {
+            return Some(self.description());
+        }
+        let peer = self.links.peer(node, placement);
+        // A node of release 0.2.0 declines the call, which shows that it lives.
+        let answer = self.links.call_unformed(&peer, &Call::Describe { support }, ANSWER_MAX).await;
+        if let Ok(Answer::Described { json }) = answer {
+            let description: Description = serde_json::from_str(&json).ok()?;
+            let is_valid =
+                description.followed.is_valid() && description.configured.check().is_ok();
+            return is_valid.then_some(description);
+        }
+        let is_old = matches!(answer, Err(crate::transport::Error::NoAnswer))
+            && !self.links.knows_levels(&peer);
+        is_old.then(|| {
+            // It takes links only from nodes with its own settings.
+            let (level, own) = (Level::V0_2, self.description());
+            Description {
+                release: level.release().unwrap_or_default().to_owned(),
+                supported: level,
+                allowed: level,
+                since: None,
+                configured: own.followed.first,
+                ..own
+            }
+        })
+    }
+
+    /// Learns the settings of a cluster from the first of these members that answers.
+    pub(crate) async fn ask_settings(
+        &self,
+        members: impl Iterator<Item = (NodeId, &Placement)>,
+    ) -> Option<Followed> {
+        let asked = members.map(|(node, placement)| self.ask_node(node, placement, None));
+        let mut asked: FuturesUnordered<_> = asked.collect();
+        loop {
+            if let Some(description) = asked.next().await? {
+                return Some(description.followed);
+            }
+        }
+    }
+
+    /// All nodes that apply the log: those with a session, and those in the Raft group.
+    pub(super) fn members(&self) -> BTreeMap<NodeId, Placement> {
+        let membership = self.membership();
+        let sessions = self.state.sessions().borrow().clone();
+        let in_group = membership.nodes().map(|(node, placement)| (*node, placement.clone()));
+        in_group
+            .chain(sessions.into_values().map(|peer| (peer.node, peer.placement)))
+            .chain([(self.node, self.placement.clone())])
+            .collect()
+    }
+}
+
+/// One node that was asked.
+struct Member {
+    name: String,
+    has_session: bool,
+    said: Option<Description>,
+}
+
+/// The answers of all members, and of the nodes that are about to join.
+pub(super) struct Members(BTreeMap<NodeId, Member>);
+
+impl Members {
+    pub(super) async fn ask(shared: &Requests, support: Option<Support>) -> Self {
+        let members = shared.members();
+        let sessions = shared.state.sessions().borrow().clone();
+        let mut all: BTreeMap<_, _> = shared.features.arriving.lock().iter().cloned().collect();
+        all.extend(members.clone());
+        let ask = |(node, placement): (&NodeId, &Placement)| {
+            let (node, placement) = (*node, placement.clone());
+            let has_session = node == shared.node || sessions.values().any(|it| it.node == node);
+            async move {
+                let said = shared.ask_node(node, &placement, support).await;
+                (node, Member { name: placement.name, has_session, said })
+            }
+        };
+        let answers = join_all(all.iter().map(ask)).await.into_iter();
+        // Gossip names the dead for a while.
+        Self(answers.filter(|(node, it)| it.said.is_some() || members.contains_key(node)).collect())
+    }
+
+    fn answers(&self) -> impl Iterator<Item = &Description> {
+        self.0.values().filter_map(|member| member.said.as_ref())
+    }
+
+    pub(super) fn contains(&self, node: NodeId) -> bool {
+        self.0.contains_key(&node)
+    }
+
+    pub(super) fn have_answered(&self) -> bool {
+        self.0.values().all(|member| member.said.is_some())
+    }
+
+    /// The highest level that all who answered support.
+    pub(super) fn supported(&self) -> Level {
+        self.answers().map(|said| said.supported).fold(Level::NEWEST, Level::min)
+    }
+
+    /// The highest level that all who answered support and allow.
+    pub(super) fn allowed(&self) -> Level {
+        self.answers().map(|said| said.allowed).fold(self.supported(), Level::min)
+    }
+
+    /// The earliest time since which a member knows that all support a higher level.
+    pub(super) fn since(&self) -> Option<Timestamp> {
+        self.answers().filter_map(|said| said.since).min()
+    }
+
+    /// The longest wait that a member asks for.
+    pub(super) fn wait(&self) -> Duration {
+        self.answers().map(|said| said.wait).max().unwrap_or_default()
+    }
+
+    /// The configuration that all have, if they have one. A voter without a session is dead, and does not count.
+    pub(super) fn configured(&self) -> Option<Settings> {
+        let living = self.0.values().filter(|member| member.has_session || member.said.is_some());
+        let mut all = living.map(|member| member.said.as_ref().map(|said| said.configured));
+        let first = all.next()??;
+        all.all(|other| other == Some(first)).then_some(first)
+    }
+
+    /// What the smallest of them can take.
+    pub(super) fn capacity(&self) -> Option<Capacity> {
+        self.answers().map(|said| said.capacity).reduce(Capacity::least)
+    }
+
+    /// Names the members that keep the cluster from `level`, if there are any.
+    pub(super) fn allow(&self, level: Level) -> Result<(), String> {
+        let obstacle = |Member { name, said, .. }: &Member| match said {
+            None => Some(format!("node {name} does not answer")),
+            Some(said) if said.supported < level => {
+                Some(format!("node {name} is too old (quorate {})", said.release))
+            }
+            Some(said) if said.allowed < level => {
+                Some(format!("node {name} has cluster.feature_level_max = {}", said.allowed))
+            }
+            Some(_) => None,
+        };
+        let mut obstacles: Vec<_> = self.0.values().filter_map(obstacle).collect();
+        if obstacles.len() > NAMED_MAX {
+            let more = obstacles.split_off(NAMED_MAX).len();
+            obstacles.push(format!("and {more} more"));
+        }
+        if obstacles.is_empty() { Ok(()) } else { Err(obstacles.join(", ")) }
+    }
+}

@@ -1,0 +1,120 @@
+//! Raises the feature level, and takes over a configuration that all members have.
+//!
+//! Owns the questions to the members and the entry that follows from their answers. `keyspace/cluster.rs` applies it. Invariant:
+//! nothing enters the log that a member cannot read.
+//!
+//! ```text
+//! a request above the level ─► members.rs: all support it? ─no─► an error that names those who do not
+//!                                      └─yes─► the leader ─► review.rs: asks all again, logs the agreement ─► the request goes on
+//! ```
+
+mod members;
+pub(crate) mod review;
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout_at};
+
+use self::members::Members;
+use super::shared::Requests;
+use crate::command::{self, Level};
+use crate::consensus::error::Error;
+use crate::consensus::replica::wire::{Answer, Call};
+use crate::ids::{NodeId, Placement};
+use crate::time::Timestamp;
+
+/// For how long the reason against a level is given again without asking the members.
+const REFUSAL_KEPT: Duration = Duration::from_secs(1);
+/// How long the leader may take to raise the level.
+const RAISE_MAX: Duration = Duration::from_secs(2);
+/// How long to wait before a leader is asked again.
+const PAUSE: Duration = Duration::from_millis(50);
+
+/// What this node knows about the next feature level.
+#[derive(Debug, Default)]
+pub(crate) struct Features {
+    /// Since when all members support a higher level, by the cluster's clock. It passes from leader to leader through the members,
+    /// because the log cannot hold it yet.
+    since: Mutex<Option<Timestamp>>,
+    /// Nodes that are about to join, as gossip has it.
+    arriving: Mutex<Vec<(NodeId, Placement)>>,
+    /// The last reason against a level, and when it was found. Held while the members are asked.
+    refusal: tokio::sync::Mutex<Option<(Level, Instant, String)>>,
+    /// Held during a review. Tells whether this node has finished one.
+    reviewed: tokio::sync::Mutex<bool>,
+    /// Why the level does not rise, as this node found when it led.
+    outlook: Mutex<Option<String>>,
+}
+
+impl Features {
+    /// Notes that this node founds an empty cluster, which need not wait for the highest level.
+    pub(crate) fn found(&self) {
+        *self.since.lock() = Some(Timestamp::ZERO);
+    }
+
+    pub(crate) fn set_arriving(&self, nodes: Vec<(NodeId, Placement)>) {
+        *self.arriving.lock() = nodes;
+    }
+
+    pub(crate) fn outlook(&self) -> Option<String> {
+        self.outlook.lock().clone()
+    }
+}
+
+impl Requests {
+    /// Has the cluster rise to `level`, and waits until this node has. Gives the error for a client if it cannot.
+    pub(super) async fn require(
+        &self,
+        level: Level,
+        deadline: Instant,
+    ) -> Result<Result<(), command::Error>, Error> {
+        let rise = async {
+            let mut refusal = self.features.refusal.lock().await;
+            if let Some((refused, at, reason)) = &*refusal
+                && *refused == level
+                && at.elapsed() < REFUSAL_KEPT
+            {
+                return Err(reason.clone());
+            }
+            let risen = self.rise(level).await;
+            *refusal = risen.clone().err().map(|reason| (level, Instant::now(), reason));
+            risen
+        };
+        let mut levels = self.state.level.subscribe();
+        let risen = timeout_at(deadline, async {
+            tokio::select! {
+                biased;
+                Ok(_) = levels.wait_for(|now| *now >= level) => Ok(()),
+                risen = rise => risen,
+            }
+        });
+        Ok(risen.await.map_err(|_| Error::TryAgain)?.map_err(|reason| {
+            let now = self.state.level();
+            let text = format!(
+                "ERR this command needs feature level {level}, and the cluster is at level {now}: {reason}"
+            );
+            command::Error::Text(text.into())
+        }))
+    }
+
+    /// Asks the leader to raise the level, until a reason against it is found. The caller sees it rise.
+    async fn rise(&self, level: Level) -> Result<(), String> {
+        loop {
+            if let Some((leader, placement)) = self.leader() {
+                // Here first: a leader of release 0.2.0 cannot be asked.
+                Members::ask(self, None).await.allow(level)?;
+                let answer = if leader == self.node {
+                    Ok(review::raise(self, level).await)
+                } else {
+                    let peer = self.links.peer(leader, &placement);
+                    self.links.call(&peer, &Call::Raise { level }, RAISE_MAX).await
+                };
+                if let Ok(Answer::Refused { reason }) = answer {
+                    return Err(reason);
+                }
+            }
+            sleep(PAUSE).await;
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! The leader's look at its members: may the level rise, and do all have a new configuration?
+//!
+//! Owns when it looks, and the agreement that it logs. Invariant: the level rises only by an entry before which the log has no member
+//! that was not asked.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::time::{Instant, timeout};
+
+use super::members::Members;
+use crate::command::cluster::Agreement;
+use crate::command::{Action, Entry, Level};
+use crate::consensus::replica::wire::{Answer, Support};
+use crate::consensus::requests::shared::Requests;
+use crate::time::{Timestamp, beat};
+
+/// How often the leader looks whether a review is due.
+const LOOK: Duration = Duration::from_millis(500);
+/// How often it reviews while the level could still rise, or a member has not answered.
+const AGAIN: Duration = Duration::from_secs(2);
+/// How long an agreement may take to be committed.
+const AGREE_MAX: Duration = Duration::from_secs(1);
+
+/// What a review came to.
+enum Outcome {
+    /// Nothing is to be done until the members change.
+    Settled,
+    /// Time or a later answer may change something.
+    Open,
+    /// The level that was asked for is refused.
+    Refused(String),
+}
+
+/// Reviews while this node leads. Runs until the node is dropped.
+pub(crate) async fn run(shared: Arc<Requests>) {
+    let mut looks = beat::every(LOOK);
+    let (mut seen, mut again) = (None, None);
+    loop {
+        looks.tick().await;
+        if !shared.is_leader() || !shared.is_led() || !shared.has_applied_own() {
+            seen = None;
+            *shared.features.outlook.lock() = None;
+            continue;
+        }
+        let sessions = Some(shared.state.open_sessions());
+        if sessions != seen || again.is_some_and(|at| Instant::now() >= at) {
+            seen = sessions;
+            let is_settled = matches!(review(&shared, None).await, Outcome::Settled);
+            again = (!is_settled).then(|| Instant::now() + AGAIN);
+        }
+    }
+}
+
+/// Reviews once before the first session of a cluster, or of a process that votes alone. Its first client then finds the level and
+/// the settings in place.
+pub(crate) async fn before_session(shared: &Requests) {
+    let is_first = || shared.state.open_sessions().is_empty() || shared.voters().len() == 1;
+    if shared.is_leader() && is_first() && !*shared.features.reviewed.lock().await {
+        review(shared, None).await;
+    }
+}
+
+/// Raises the level now, for a request that needs it.
+pub(crate) async fn raise(shared: &Requests, level: Level) -> Answer {
+    if shared.is_leader()
+        && shared.state.level() < level
+        && let Outcome::Refused(reason) = review(shared, Some(level)).await
+    {
+        return Answer::Refused { reason };
+    }
+    if shared.state.level() >= level {
+        Answer::Done
+    } else {
+        Answer::NotLeader { leader: shared.leader() }
+    }
+}
+
+async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
+    let mut reviewed = shared.features.reviewed.lock().await;
+    let since = *shared.features.since.lock();
+    let members = Members::ask(shared, since.map(Support::Since)).await;
+    let now = shared.state.level();
+    let known = shared.state.with(crate::keyspace::Keyspace::shared);
+    let before = known.map_or(shared.state.followed.borrow().first, |known| known.configured);
+    let configured = members.configured().unwrap_or(before);
+    let mut level = now.max(due(shared, &members).await);
+    // A new configuration is something new, as a command is.
+    if configured != before && members.allow(Level::V0_3).is_ok() {
+        level = level.max(Level::V0_3);
+    }
+    if let Some(needed) = needed.filter(|needed| *needed > level) {
+        if let Err(reason) = members.allow(needed) {
+            return Outcome::Refused(reason);
+        }
+        level = needed;
+    }
+    let capacity = members.capacity().unwrap_or(shared.own.capacity);
+    let is_news = known.is_none_or(|it| (it.configured, it.capacity) != (configured, capacity));
+    if level >= Level::V0_3 && (level > now || is_news) {
+        let agreement = agree(shared, &members, Agreement { level, configured, capacity });
+        if !matches!(timeout(AGREE_MAX, agreement).await, Ok(Some(()))) {
+            return Outcome::Open;
+        }
+    }
+    *reviewed = true;
+    if level < shared.own.supported || !members.have_answered() {
+        return Outcome::Open;
+    }
+    *shared.features.outlook.lock() = None;
+    Outcome::Settled
+}
+
+/// The level to which the cluster may rise by itself now. Keeps the time since which all support a higher one.
+async fn due(shared: &Requests, members: &Members) -> Level {
+    let (level, clock) = (shared.state.level(), shared.state.stamp());
+    let next = Level::new(level.number().saturating_add(1));
+    let since = (members.supported() > level).then(|| members.since().unwrap_or(clock));
+    *shared.features.since.lock() = since;
+    if since.is_none() && members.since().is_some() {
+        Members::ask(shared, Some(Support::Lacking)).await;
+    }
+    let left = since.filter(|since| *since != Timestamp::ZERO).map_or(Duration::ZERO, |since| {
+        let waited = Duration::from_millis(clock.as_millis().saturating_sub(since.as_millis()));
+        members.wait().saturating_sub(waited)
+    });
+    let outlook = match members.allow(next) {
+        Err(reason) => format!("level {next} has to wait: {reason}"),
+        Ok(()) if left.is_zero() => return members.allowed(),
+        Ok(()) => format!("level {next} follows in {} min", left.as_secs().div_ceil(60)),
+    };
+    *shared.features.outlook.lock() = (level < shared.own.supported).then_some(outlook);
+    level
+}
+
+/// Logs an agreement, and waits until it is applied here.
+async fn agree(shared: &Requests, asked: &Members, agreement: Agreement) -> Option<()> {
+    let turn = shared.order.turn.lock().await;
+    // With the turn, no session opens between this look at the members and the entry.
+    let leader = shared.apply_proposed().await.ok()?;
+    if !shared.members().keys().all(|node| asked.contains(*node)) {
+        return None;
+    }
+    let entry = Entry { at: shared.state.stamp(), action: Action::Agree(Box::new(agreement)) };
+    let outcome = shared.write(entry, Some(leader)).await.ok()?;
+    drop(turn);
+    outcome.await.ok()?.ok().map(drop)
+}

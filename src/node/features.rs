@@ -1,0 +1,44 @@
+//! The feature level and the shared settings of a node's cluster.
+//!
+//! Owns what this node's configuration brings to them. `consensus` keeps them. Invariant: [`Node::config`] stays as it was given;
+//! [`Node::settings`] has the values in effect.
+
+use super::config::FRAME_MARGIN;
+use super::{Config, Node};
+use crate::command::Level;
+use crate::command::cluster::Capacity;
+use crate::command::settings::{Setting, Settings};
+use crate::consensus::Own;
+
+impl Node {
+    /// Gives the shared settings that this node follows. They are the cluster's, and may differ from [`Node::config`].
+    /// `QUORATE.SET` changes them.
+    #[must_use]
+    pub fn settings(&self) -> Settings {
+        self.consensus().settings()
+    }
+
+    /// Gives the feature level of the cluster, as far as this node has applied the log. `QUORATE.UPGRADE` raises it.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        self.consensus().level()
+    }
+
+    /// The longest key, in bytes.
+    pub(crate) fn key_max(&self) -> usize {
+        self.settings().count(Setting::KeyMax)
+    }
+}
+
+/// What a node's program and configuration bring to its cluster.
+pub(super) fn own(config: &Config) -> Own {
+    let (cluster, frames) = (&config.cluster, &config.transport.frame_max);
+    let frame = frames.append.min(frames.forward).min(frames.snapshot).min(frames.follow);
+    Own {
+        configured: cluster.shared(),
+        capacity: Capacity { value_max: frame.as_u64().saturating_sub(FRAME_MARGIN.as_u64()) },
+        supported: cluster.supported_level(),
+        allowed: cluster.feature_level_max.map_or(Level::NEWEST, Level::new),
+        wait: cluster.feature_level_wait,
+    }
+}

@@ -1,0 +1,103 @@
+//! The terms on which a node takes links: its feature levels, and the settings that it must share with its peers.
+//!
+//! Owns the comparison of two nodes' terms. `consensus` sets them. Invariant: a refusal names the values of both sides.
+
+use serde::{Deserialize, Serialize};
+
+/// The feature level of a node that speaks a protocol without terms, and the release that does so.
+const WITHOUT_TERMS: (u16, &str) = (2, "0.2.0");
+
+/// What a node tells about itself on each link.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Terms {
+    /// The version of its program.
+    pub(crate) release: String,
+    /// The highest feature level that it supports.
+    pub(crate) supported: u16,
+    /// The feature level of its state.
+    pub(crate) level: u16,
+    /// The settings that its cluster began with, as release 0.2.0 compares them.
+    pub(crate) settings: Vec<(String, String)>,
+    /// False while it is in no cluster, and can still take the settings of one.
+    pub(crate) is_settled: bool,
+}
+
+impl Terms {
+    /// The terms of a node that has nothing but fixed settings, as each node of release 0.2.0.
+    pub(crate) fn fixed(settings: Vec<(String, String)>) -> Self {
+        let (level, release) = WITHOUT_TERMS;
+        Self { release: release.to_owned(), supported: level, level, settings, is_settled: true }
+    }
+
+    /// Says why the node `name` with these terms is too old for a cluster at `level`, if it is.
+    pub(super) fn too_old(&self, name: &str, other: &Self) -> Option<String> {
+        (self.supported < other.level).then(|| {
+            format!(
+                "node {name} is too old: it runs quorate {} and supports feature level {}, but the cluster is at level {} and runs quorate {}; upgrade that node",
+                self.release, self.supported, other.level, other.release
+            )
+        })
+    }
+
+    /// Says why a node that dials cannot work with the dialled one. Each comes with its name.
+    pub(super) fn conflict(dialling: (&str, &Self), dialled: (&str, &Self)) -> Option<String> {
+        let ((own_name, own), (other_name, other)) = (dialling, dialled);
+        // Above that level the log has the settings.
+        let must_be_equal =
+            own.is_settled && other.is_settled && own.level.min(other.level) <= WITHOUT_TERMS.0;
+        own.too_old(own_name, other)
+            .or_else(|| other.too_old(other_name, own))
+            .or_else(|| must_be_equal.then(|| difference(&own.settings, &other.settings))?)
+    }
+}
+
+/// Names the first setting that differs, with both values.
+pub(super) fn difference(
+    dialling: &[(String, String)],
+    dialled: &[(String, String)],
+) -> Option<String> {
+    let value = |settings: &[(String, String)], key: &str| {
+        let found = settings.iter().find(|(k, _)| k == key);
+        found.map_or_else(|| "nothing".to_owned(), |(_, v)| format!("'{v}'"))
+    };
+    let mut keys = dialling.iter().chain(dialled).map(|(key, _)| key);
+    keys.find(|key| value(dialling, key) != value(dialled, key)).map(|key| {
+        format!(
+            "cluster setting '{key}' is {} on the dialling node and {} on the dialled node",
+            value(dialling, key),
+            value(dialled, key)
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn terms(level: u16, supported: u16, timeout: &str) -> Terms {
+        let settings = vec![("session_timeout".to_owned(), timeout.to_owned())];
+        Terms { release: format!("0.{supported}.0"), supported, level, settings, is_settled: true }
+    }
+
+    fn conflict(one: &Terms, other: &Terms) -> String {
+        Terms::conflict(("a", one), ("b", other)).unwrap_or_default()
+    }
+
+    #[test]
+    fn a_node_below_the_level_is_told_both_versions_whoever_dials() {
+        let (old, new) = (terms(3, 3, "2s"), terms(4, 4, "2s"));
+        for (reason, name) in [(conflict(&old, &new), "node a"), (conflict(&new, &old), "node b")] {
+            let words = [name, "0.3.0", "level 3", "0.4.0", "level 4"];
+            assert!(words.iter().all(|word| reason.contains(word)), "{reason}");
+        }
+        assert_eq!(conflict(&old, &terms(3, 4, "2s")), "");
+    }
+
+    #[test]
+    fn settings_must_be_equal_only_where_neither_node_can_follow_the_other() {
+        let (one, other) = (terms(2, 3, "2s"), terms(2, 3, "3s"));
+        assert!(conflict(&one, &other).contains("'session_timeout' is '2s'"));
+        assert_eq!(conflict(&Terms { is_settled: false, ..one }, &other), "");
+        assert_eq!(conflict(&terms(3, 3, "2s"), &terms(3, 3, "3s")), "");
+    }
+}
