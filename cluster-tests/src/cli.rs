@@ -24,7 +24,7 @@ use crate::rendezvous;
 use crate::requests;
 use crate::script::{self, Flavour, Target};
 use crate::survivor;
-use crate::{counters, fleet, leaves, report, rolling, rounds, sim, slow, traffic};
+use crate::{counters, fleet, leaves, report, rolling, rounds, sim, slow, traffic, upgrade};
 use clap::{Args, Parser, Subcommand};
 
 #[derive(Debug, Parser)]
@@ -55,6 +55,8 @@ enum Tool {
     Leaves(leaves::Line),
     /// Restarts every node of a cluster under load, one after the other, with planned leaves
     Rolling(rolling::Line),
+    /// Upgrades a fleet of the last release node by node, rolls it back, and changes its settings, under checked load
+    Upgrade(upgrade::Line),
     /// Runs real processes under one family of faults, and judges what their clients saw
     Jepsen(jepsen::Line),
     /// The same for hours, with memory and disk measured
@@ -173,6 +175,7 @@ async fn run(tool: Tool) -> Outcome<ExitCode> {
         Tool::Counters(line) => run_counters(&line).await,
         Tool::Fleet(line) => unless_told_to_stop(fleet::run(&line)).await,
         Tool::Leaves(line) => unless_told_to_stop(leaves::run(&line)).await,
+        Tool::Upgrade(line) => unless_told_to_stop(upgrade::run(&line)).await,
         Tool::Rolling(line) => unless_told_to_stop(rolling::run(&line)).await,
         Tool::Jepsen(line) => jepsen::run(&line).await,
         Tool::Soak(line) => jepsen::soak(&line).await,

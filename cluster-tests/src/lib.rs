@@ -51,4 +51,5 @@ pub mod sim;
 pub mod slow;
 pub mod survivor;
 pub mod traffic;
+pub mod upgrade;
 pub mod whole;

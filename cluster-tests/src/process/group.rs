@@ -64,6 +64,8 @@ pub struct Group {
     owns: BTreeMap<usize, Own>,
     doors: watch::Sender<Vec<Door>>,
     diary: Diary,
+    /// Whether the nodes meet in the group's folder, without seeds.
+    is_meeting: bool,
 }
 
 impl Group {
@@ -80,7 +82,19 @@ impl Group {
         let doors = watch::Sender::new(Vec::new());
         let (nodes, listens, starts, owns) = Default::default();
         let diary = Diary::default();
-        Ok(Self { plan, program, folder, secret_file, nodes, listens, starts, owns, doors, diary })
+        Ok(Self {
+            is_meeting: false,
+            plan,
+            program,
+            folder,
+            secret_file,
+            nodes,
+            listens,
+            starts,
+            owns,
+            doors,
+            diary,
+        })
     }
 
     /// Returns the doors that are open, as they change.
@@ -219,6 +233,37 @@ impl Group {
         Ok(())
     }
 
+    /// Lets the nodes that start from now on find each other as processes of one machine do.
+    pub const fn meet(&mut self) {
+        self.is_meeting = true;
+    }
+
+    /// Sets the configuration file of the nodes that start from now on.
+    pub fn configure(&mut self, config: &str) {
+        config.clone_into(&mut self.plan.config);
+    }
+
+    /// Starts a node that must not come to serve, waits until its log has `words`, and ends it.
+    ///
+    /// # Errors
+    /// When its log does not say so within [`FORM_DEADLINE`].
+    pub async fn expect_refusal(&mut self, slot: usize, words: &str) -> Outcome {
+        let seeds: Vec<_> = self.nodes.values().map(|node| node.cluster).collect();
+        let mut process = self.spawn(slot, None, &seeds)?;
+        wait_for(words, FORM_DEADLINE, || async {
+            process
+                .log()
+                .contains(words)
+                .then_some(())
+                .ok_or_else(|| Failure::new(process.log_end()))
+        })
+        .await?;
+        if process.ended()?.is_none() {
+            process.signal(Signal::Kill)?;
+        }
+        process.wait(LEAVE_DEADLINE).await.map(drop)
+    }
+
     /// Gives `slot` its address, which it keeps.
     fn place(&mut self, slot: usize) -> Outcome {
         let listen = match &mut self.plan.network {
@@ -259,7 +304,7 @@ impl Group {
         if self.plan.durable {
             more.extend(["--data-dir".to_owned(), self.data_folder(slot).display().to_string()]);
         }
-        let options = NodeOptions {
+        let mut options = NodeOptions {
             name: name.clone(),
             listen,
             seeds: seeds.to_vec(),
@@ -271,6 +316,11 @@ impl Group {
             environment: BTreeMap::new(),
             files_max: None,
         };
+        if self.is_meeting {
+            (options.seeds, options.bootstrap_expect, options.secret_file) =
+                (Vec::new(), None, None);
+            options.more.extend(["--rendezvous", "game"].map(str::to_owned));
+        }
         let mut arguments = options.arguments();
         let other = self.owns.get(&slot).and_then(|own| own.program.clone());
         // A program with a node inside has the allocator of its own choice: glibc's keeps little of what is given back if it has one arena.
@@ -285,6 +335,7 @@ impl Group {
         let mut command =
             if in_network { Network::command(slot, &program) } else { Command::new(&program) };
         command.args(arguments).current_dir(folder).envs(arenas);
+        command.env("QUORATE_RENDEZVOUS", folder.join("meeting"));
         command.envs(self.owns.get(&slot).map(|own| own.environment.clone()).unwrap_or_default());
         self.diary.note(slot, Happening::Started);
         let process = Process::start(&name, command, folder)?;
