@@ -4,6 +4,7 @@
 //! Invariant: it names `file:line` and what to do, and each rule has a planted violation that it must find.
 
 mod finding;
+mod levels;
 mod rooms;
 mod tests;
 mod tokens;

@@ -1,0 +1,58 @@
+//! Golden bytes change only with a new feature level.
+//!
+//! Owns one digest for each level, over the golden lines that came with it. Other tests hold the code to those lines. Invariant: a row
+//! of the table never changes once its level is released.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use crate::command::Level;
+
+/// In each, the lines below `# Level N` came with that level, and those above the first such line with level 2.
+const FILES: &[&str] = &[
+    "src/command/golden.txt",
+    "src/consensus/tests/golden.txt",
+    "src/keyspace/tests/golden.txt",
+    "src/keyspace/tests/golden_format_1.txt",
+    "src/storage/tests/log.hex",
+    "src/storage/tests/snapshot.hex",
+];
+
+/// Each level with the digest of its lines.
+const SEALED: &[(u16, u64)] = &[(2, 0), (3, 0)];
+
+/// FNV-1a over the lines of each level, without comments.
+fn digests(files: &[String]) -> Vec<(u16, u64)> {
+    let mut digests = BTreeMap::new();
+    for file in files {
+        let mut level = Level::V0_2.number();
+        for line in file.lines().filter(|line| !line.is_empty()) {
+            if let Some(number) = line.strip_prefix("# Level ") {
+                level = number.parse().unwrap();
+            } else if !line.starts_with('#') {
+                let digest = digests.entry(level).or_insert(0xcbf2_9ce4_8422_2325_u64);
+                let step =
+                    |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+                *digest = line.bytes().fold(*digest, step);
+            }
+        }
+    }
+    digests.into_iter().collect()
+}
+
+#[test]
+fn golden_bytes_change_only_with_a_new_level() {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let read = |file: &&str| std::fs::read_to_string(root.join(file)).unwrap();
+    let found = digests(&FILES.iter().map(read).collect::<Vec<_>>());
+    assert_eq!(found, SEALED, "older nodes must read these bytes: put new ones under a new level");
+    assert_eq!(found.last().map(|(level, _)| Level::new(*level)), Some(Level::NEWEST));
+}
+
+#[test]
+fn a_changed_line_changes_the_digest_of_its_level_alone() {
+    let of = |text: &str| digests(&[text.to_owned()]);
+    let (before, after) = (of("a\n# Level 3\nb\n"), of("# A comment\na\n# Level 3\nb\nc\n"));
+    assert_eq!(before[0], after[0]);
+    assert_ne!(before[1], after[1]);
+}
