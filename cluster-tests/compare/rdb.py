@@ -8,6 +8,7 @@ from servers import QUORATE, REDIS, quorate, redis
 
 SIZE = 20_000
 DATABASES = (0, 5)
+TIMED = b"hash:timed"
 
 
 def commands(size):
@@ -41,7 +42,8 @@ def content(client, key):
         case b"set":
             return set(client("SMEMBERS", key))
         case b"hash":
-            return dict(pairs(client("HGETALL", key)))
+            deadlines = client("HPEXPIRETIME", key, "FIELDS", 2, "a", "b") if key == TIMED else None
+            return dict(pairs(client("HGETALL", key))), deadlines
         case b"zset":
             return [(name, float(score)) for name, score in pairs(client("ZRANGE", key, 0, -1, "WITHSCORES"))]
         case b"stream":
@@ -75,9 +77,13 @@ def loaded(side):
 def failures(program, size):
     with redis(program) as servers, quorate() as [node]:
         theirs, ours, backup = Client(servers[0].port), Client(node.port), servers.folder / "backup.rdb"
+        timed = []
+        if re.search(rb"redis_version:(7\.4|8)\.|valkey_version:9\.", theirs("INFO", "server")):
+            timed = [("HSET", TIMED, "a", 1, "b", 2), ("HPEXPIREAT", TIMED, 4 * 10**12, "FIELDS", 1, "a")]
+        form = "valkey" if timed and b"valkey_version" in theirs("INFO", "server") else "rdb"
         for database in DATABASES:
             for client in (theirs, ours):
-                client.many([("SELECT", database), *commands(size)])
+                client.many([("SELECT", database), *commands(size), *timed])
         wanted = state(theirs)
         theirs("SAVE")
         if re.search(rb"redis_version:[56]\.", theirs("INFO", "server")):
@@ -86,7 +92,14 @@ def failures(program, size):
                 if key.startswith(b"stream:"):
                     ours("DEL", key)
         given = {key: wanted[key] for key in keys(ours)}
-        subprocess.run([QUORATE, "backup", "--format", "rdb", "--http", node.url, backup], check=True, stdout=subprocess.DEVNULL)
+        subprocess.run([QUORATE, "backup", "--format", form, "--http", node.url, backup], check=True, stdout=subprocess.DEVNULL)
+        dumped = given
+        if form == "valkey":
+            print("  left out: DUMP of fields that expire from quorate, which gives the form of Redis")
+            dumped = {place: value for place, value in given.items() if place[1] != TIMED}
+            for database in DATABASES:
+                ours.many([("SELECT", database), ("DEL", TIMED)])
+        rights = {"file from quorate": given, "DUMP from quorate": dumped}
         with quorate() as [empty]:
             ways = {
                 "file to quorate": lambda: loaded(quorate(1, "--restore", servers.folder / "dump.rdb")),
@@ -96,7 +109,7 @@ def failures(program, size):
             }
             for way, move in ways.items():
                 try:
-                    found, right = move(), given if "from" in way else wanted
+                    found, right = move(), rights.get(way, wanted)
                     for key in sorted(found | right):
                         same(key, found.get(key), right.get(key))
                     print(f"  {way:20}{len(found)} keys are equal")

@@ -207,6 +207,8 @@ pub(crate) enum Format {
     Quorate,
     /// An RDB file, which Redis 5 and later load; with streams Redis 7
     Rdb,
+    /// An RDB file for Valkey 9, which stores hash fields that expire in another way
+    Valkey,
 }
 
 /// The arguments of `check-config`.

@@ -4,6 +4,7 @@
 //! HTTP door of any node. Invariant: a file of the given name is a whole backup, or what stood there before.
 
 use std::fs::File;
+use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -16,18 +17,27 @@ use super::arguments::{Backup, Format};
 /// How long the node may take to begin.
 const BEGIN_MAX: Duration = Duration::from_secs(30);
 
+const EXPIRING_FIELDS: &str = "It has hash fields that expire, which need Redis 7.4 or later. For Valkey, use --format valkey.\n";
+
 /// Takes a backup; gives the text that says what is in the file.
 pub(crate) fn backup(arguments: &Backup) -> Result<String, Failure> {
     let path = &arguments.file;
     let part = PathBuf::from(format!("{}.part", path.display()));
     let taken = take(arguments, &part).and_then(|bytes| {
+        let mut note = "";
         let held = match arguments.format {
             Format::Quorate => format!("{} chunks", check(&part)?),
-            Format::Rdb => format!("{} keys", check_redis(&part)?),
+            Format::Rdb | Format::Valkey => {
+                let (keys, has_expiring_fields) = check_redis(&part)?;
+                if has_expiring_fields && arguments.format == Format::Rdb {
+                    note = EXPIRING_FIELDS;
+                }
+                format!("{keys} keys")
+            }
         };
         let named = std::fs::rename(&part, path).and_then(|()| sync_folder(path));
         named.map_err(|error| failed(path, &error))?;
-        Ok(format!("{}: {bytes} bytes in {held}, whole\n", path.display()))
+        Ok(format!("{}: {bytes} bytes in {held}, whole\n{note}", path.display()))
     });
     if taken.is_err() {
         // What is wrong is told already.
@@ -42,7 +52,7 @@ fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {
 
 /// Writes what the door gives to `part`; gives how many bytes that are.
 fn take(arguments: &Backup, part: &Path) -> Result<u64, Failure> {
-    let query = if arguments.format == Format::Rdb { "?format=rdb" } else { "" };
+    let query = if arguments.format == Format::Quorate { "" } else { "?format=rdb" };
     let url = format!("{}/backup{query}", arguments.http.trim_end_matches('/'));
     let agent: ureq::Agent = ureq::Agent::config_builder()
         .timeout_recv_response(Some(BEGIN_MAX))
@@ -59,9 +69,14 @@ fn take(arguments: &Backup, part: &Path) -> Result<u64, Failure> {
     }
     let mut file = File::create(part).map_err(|error| failed(part, &error))?;
     let mut body = response.body_mut().with_config().limit(u64::MAX).reader();
-    let bytes = std::io::copy(&mut body, &mut file).map_err(|error| failed(part, &error))?;
-    file.sync_all().map_err(|error| failed(part, &error))?;
-    Ok(bytes)
+    let written = if arguments.format == Format::Valkey {
+        let reader = FileReader::new(BufReader::new(body)).map_err(|error| failed(part, &error))?;
+        rdb::file_for_valkey(reader, &mut BufWriter::new(&file))
+    } else {
+        std::io::copy(&mut body, &mut file).map(drop)
+    };
+    let synced = written.and_then(|()| file.sync_all()).and_then(|()| file.metadata());
+    Ok(synced.map_err(|error| failed(part, &error))?.len())
 }
 
 /// Reads a backup and checks every byte; gives how many chunks it has.
@@ -73,15 +88,17 @@ fn check(part: &Path) -> Result<usize, Failure> {
     })
 }
 
-/// The same for an RDB file; gives how many keys it has.
-fn check_redis(part: &Path) -> Result<usize, Failure> {
+/// The same for an RDB file; gives how many keys it has, and whether a hash has fields that expire.
+fn check_redis(part: &Path) -> Result<(usize, bool), Failure> {
     let damaged = |error: rdb::Error| failed(part, &error);
     let file = open_foreign(part).map_err(|error| Failure::Fatal(error.to_string()))?;
     let (mut reader, mut keys) = (FileReader::new(file).map_err(damaged)?, 0_usize);
-    while reader.next_key().map_err(damaged)?.is_some() {
+    let mut has_expiring_fields = false;
+    while let Some(entry) = reader.next_key().map_err(damaged)? {
         keys = keys.saturating_add(1);
+        has_expiring_fields |= entry.value.has_expiring_fields();
     }
-    Ok(keys)
+    Ok((keys, has_expiring_fields))
 }
 
 /// Makes the new name durable.

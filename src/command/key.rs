@@ -249,6 +249,9 @@ fn restore(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
         _ => Some(Expiry::new(arguments.name(), millis, Unit::Milliseconds, is_absolute)?),
     };
     let value = rdb::restore(&payload, RESTORED_MAX).map_err(|error| match error {
+        rdb::Error::Version { found: 1.., .. } => {
+            Error::Text(format!("ERR DUMP payload version or checksum are wrong: {error}").into())
+        }
         rdb::Error::Version { .. } => Error::text("ERR DUMP payload version or checksum are wrong"),
         rdb::Error::Damaged { .. } | rdb::Error::Short { .. } | rdb::Error::Io { .. } => {
             Error::text("ERR Bad data format")

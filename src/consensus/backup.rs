@@ -131,8 +131,11 @@ impl Backup {
         // The deadlines in the file are instants of Unix time. The first leader tells what time it is.
         let action = Action::SetUnixTime { offset: UnixOffset::default() };
         keyspace.apply(0, &Entry { at: Timestamp::ZERO, action });
-        let mut reader = FileReader::new(file).map_err(damaged)?;
-        while let Some(entry) = reader.next_key().map_err(damaged)? {
+        let mut reader = FileReader::open(file).map_err(damaged)?;
+        while let Some(entry) = reader.next_key().map_err(|source| BackupError::Redis {
+            place: format!("{} ({})", place(), reader.origin()),
+            source,
+        })? {
             let (database, key) = (entry.database, entry.key.clone());
             keyspace.load(entry).map_err(|source| BackupError::Key {
                 place: place(),

@@ -10,9 +10,11 @@ use bytes::Bytes;
 
 use super::Value;
 use super::input::{Error, Input, Limits};
-use super::read::{VERSION_VALKEY, module_name, skip_module, value};
+use super::read::{
+    KEY_METADATA, VERSION_VALKEY, module_name, skip_key_metadata, skip_module, value,
+};
 
-/// The version of Redis 8, whose files differ from those of 7.4 in types of their own alone.
+/// The version that Redis 8.8 writes.
 pub(super) const VERSION_MAX: u32 = 14;
 
 /// The first version with a checksum.
@@ -22,6 +24,25 @@ const MAGIC: &[u8] = b"REDIS";
 
 /// Valkey has a name and versions of its own since 9.0.
 const MAGIC_VALKEY: &[u8] = b"VALKEY";
+
+/// The opcode of a field that describes the file, such as the version of its server.
+const AUXILIARY: u8 = 250;
+
+/// How many bytes of a key or of a server's version an error shows.
+const SHOWN_MAX: usize = 128;
+
+/// Fails for a version that is later than those of Redis 8.8 and Valkey 9.1.
+pub(super) const fn check_version(found: u32) -> Result<(), Error> {
+    match found {
+        0..=VERSION_MAX | VERSION_VALKEY => Ok(()),
+        _ if found > VERSION_VALKEY => Err(Error::Version { found, known: VERSION_VALKEY }),
+        _ => Err(Error::Version { found, known: VERSION_MAX }),
+    }
+}
+
+fn shown(text: &[u8]) -> String {
+    text.get(..SHOWN_MAX).unwrap_or(text).escape_ascii().to_string()
+}
 
 /// Tells whether a file that begins with these bytes is an RDB file.
 #[must_use]
@@ -59,6 +80,10 @@ pub struct FileReader<R> {
     database: u64,
     left_out: BTreeSet<LeftOut>,
     is_ended: bool,
+    /// The server that wrote the file, with its version.
+    server: Option<String>,
+    /// The key whose value could not be read.
+    failed_key: Option<String>,
 }
 
 impl<R: Read> FileReader<R> {
@@ -67,17 +92,28 @@ impl<R: Read> FileReader<R> {
     /// # Errors
     /// When it is no such file, or of a later version.
     pub fn new(source: R) -> Result<Self, Error> {
+        let reader = Self::open(source)?;
+        check_version(reader.version)?;
+        Ok(reader)
+    }
+
+    /// As [`FileReader::new`], but [`FileReader::next_key`] refuses a later version, once the file has named its server.
+    pub(crate) fn open(source: R) -> Result<Self, Error> {
         let mut input = Input::new(source, Limits::NONE);
         let head = input.array::<9>()?;
         let digits = head.strip_prefix(MAGIC).or_else(|| head.strip_prefix(MAGIC_VALKEY));
         let digits = digits.and_then(|digits| std::str::from_utf8(digits).ok());
-        let version = digits.and_then(|digits| digits.parse().ok());
+        let version = digits.and_then(|digits| digits.parse().ok()).filter(|version| *version > 0);
         let version = version.ok_or_else(|| input.damaged("this is no RDB file"))?;
-        if !(1..=VERSION_MAX).contains(&version) && version != VERSION_VALKEY {
-            return Err(Error::Version { found: version, known: VERSION_MAX });
-        }
-        let left_out = BTreeSet::new();
-        Ok(Self { input, version, database: 0, left_out, is_ended: false })
+        let (left_out, server, failed_key) = (BTreeSet::new(), None, None);
+        Ok(Self { input, version, database: 0, left_out, is_ended: false, server, failed_key })
+    }
+
+    /// Says for an error who wrote the file, and which key could not be read.
+    pub(crate) fn origin(&self) -> String {
+        let server = self.server.as_deref().unwrap_or("an unknown server");
+        let key = self.failed_key.as_ref().map(|key| format!(", key '{key}'")).unwrap_or_default();
+        format!("written by {server} in RDB version {}{key}", self.version)
     }
 
     /// Gives the next key, or nothing behind the last. A collection without elements, which old versions of Redis wrote, is passed
@@ -89,8 +125,24 @@ impl<R: Read> FileReader<R> {
         let mut deadline = None;
         while !self.is_ended {
             let input = &mut self.input;
-            match input.byte()? {
-                243 | 244 | 246 => return Err(input.damaged("a part of an unknown kind")),
+            let opcode = input.byte()?;
+            if opcode != AUXILIARY {
+                check_version(self.version)?;
+            }
+            match opcode {
+                // Valkey has given the number another meaning. The file has only some keys of those slots.
+                KEY_METADATA if self.version == VERSION_VALKEY => {
+                    return Err(
+                        input.damaged("an unfinished import of slots (save again after it)")
+                    );
+                }
+                KEY_METADATA => {
+                    skip_key_metadata(input)?;
+                    self.left_out.insert(LeftOut::Module("metadata of keys".to_owned()));
+                }
+                // In cluster mode: a slot, how many keys it has, and how many of them expire.
+                244 => drop((input.length()?, input.length()?, input.length()?)),
+                246 => return Err(input.damaged("functions of a release candidate of Redis 7.0")),
                 245 => {
                     input.text()?;
                     self.left_out.insert(LeftOut::Functions);
@@ -103,7 +155,7 @@ impl<R: Read> FileReader<R> {
                 // How long it was not used, and how often it was.
                 248 => drop(input.length()?),
                 249 => drop(input.byte()?),
-                250 => drop((input.text()?, input.text()?)),
+                AUXILIARY => self.auxiliary()?,
                 // How many keys come, and how many of them expire.
                 251 => drop((input.length()?, input.length()?)),
                 252 => deadline = Some(input.number()?),
@@ -120,11 +172,26 @@ impl<R: Read> FileReader<R> {
         Ok(None)
     }
 
+    fn auxiliary(&mut self) -> Result<(), Error> {
+        let (name, value) = (self.input.text()?, self.input.text()?);
+        match &*name {
+            b"valkey-ver" => self.server = Some(format!("Valkey {}", shown(&value))),
+            b"redis-ver" if self.server.is_none() => {
+                self.server = Some(format!("Redis {}", shown(&value)));
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
     fn entry(&mut self, kind: u8, deadline: Option<u64>) -> Result<Option<FileEntry>, Error> {
         self.input.begin();
         let key = self.input.text()?;
         let value = value(&mut self.input, kind, self.version).map_err(|error| {
-            let Error::Module { name, .. } = error else { return error };
+            let Error::Module { name, .. } = error else {
+                self.failed_key = Some(shown(&key));
+                return error;
+            };
             Error::Module { key: String::from_utf8_lossy(&key).into_owned(), name }
         })?;
         let database = self.database;

@@ -36,7 +36,10 @@ pub enum Error {
         what: &'static str,
     },
     /// They were written by a later version of Redis, or by something else.
-    #[error("version {found} of the format is not known; the latest that can be read is {known}")]
+    #[error(
+        "RDB version {found} is not supported; the latest that can be read is {known} ({})",
+        if *.known == super::read::VERSION_VALKEY { "Valkey 9.1" } else { "Redis 8.8" }
+    )]
     Version {
         /// Theirs.
         found: u32,
@@ -54,7 +57,7 @@ pub enum Error {
         name: String,
     },
     /// They hold a type that is not known.
-    #[error("a value of the unknown type {kind} before byte {offset}")]
+    #[error("the RDB type {kind} before byte {offset} is not supported")]
     Unknown {
         /// Where it was found.
         offset: u64,

@@ -1,6 +1,6 @@
 //! Redis' own formats: what `DUMP` gives and what an RDB file holds, as plain data and back.
 //!
-//! Owns every encoding in which Redis 2.4 to 7.4 and Valkey 8 and 9 write a value, and the plain one in which values are written here.
+//! Owns every encoding in which Redis 2.4 to 8.8 and Valkey 8 and 9 write a value, and the plain one in which values are written here.
 //! Does not know the keyspace, and opens no file: it reads from whatever is handed in. Invariants: no bytes make it panic; memory
 //! grows with the bytes that have come, never with a length that they name.
 //!
@@ -22,6 +22,7 @@ mod packed;
 mod payload;
 mod read;
 mod stream;
+mod valkey;
 mod write;
 
 use bytes::Bytes;
@@ -31,6 +32,10 @@ pub use self::file::{FileEntry, FileReader, LeftOut, is_file};
 pub use self::input::{Error, Limits};
 pub use self::payload::restore;
 pub use self::stream::{Consumer, Group, Pending, Stream, StreamEntry, StreamId};
+pub use self::valkey::file_for_valkey;
+pub(crate) use self::valkey::payload_for_valkey;
+#[cfg(test)]
+pub(crate) use self::write::seal_payload;
 pub use self::write::{FileWriter, Kind, end_payload, put_count, put_field, put_score, put_text};
 
 /// A value as plain data. Its elements are in the order in which they stand in the file; an element may stand there twice.
@@ -78,6 +83,12 @@ impl Value {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.len() == 0 && !matches!(self, Self::Stream(_))
+    }
+
+    /// Tells whether it is a hash with a field that has a deadline. Redis and Valkey store such a hash differently.
+    #[must_use]
+    pub fn has_expiring_fields(&self) -> bool {
+        matches!(self, Self::Hash(fields) if fields.iter().any(|field| field.deadline.is_some()))
     }
 }
 

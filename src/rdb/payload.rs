@@ -12,23 +12,24 @@ const FOOT: usize = 10;
 /// Reads a value as `DUMP` gives it.
 ///
 /// # Errors
-/// [`Error::Version`] for what is no payload, or one that was damaged or written by a later version;
+/// [`Error::Version`] for a payload of a later version, and with version 0 for a damaged one or what is no payload;
 /// others when the value cannot be read, is larger than the limits, or has no elements.
 pub fn restore(payload: &[u8], limits: Limits) -> Result<Value, Error> {
-    let (found, known) = (0, file::VERSION_MAX);
-    let Some((value, foot)) = payload.split_last_chunk::<FOOT>() else {
-        return Err(Error::Version { found, known });
-    };
+    let damaged = Error::Version { found: 0, known: file::VERSION_MAX };
+    let Some((value, foot)) = payload.split_last_chunk::<FOOT>() else { return Err(damaged) };
     let [low, high, sum @ ..] = *foot;
     let summed = payload.get(..value.len().saturating_add(2)).unwrap_or_default();
-    let found = u16::from_le_bytes([low, high]).into();
-    if (found > known && found != read::VERSION_VALKEY)
-        || crc64(0, summed) != u64::from_le_bytes(sum)
-    {
-        return Err(Error::Version { found, known });
+    if crc64(0, summed) != u64::from_le_bytes(sum) {
+        return Err(damaged);
     }
+    let found = u16::from_le_bytes([low, high]).into();
+    file::check_version(found)?;
     let mut input = Input::new(value, limits);
-    let kind = input.byte()?;
+    let mut kind = input.byte()?;
+    if kind == read::KEY_METADATA && found != read::VERSION_VALKEY {
+        read::skip_key_metadata(&mut input)?;
+        kind = input.byte()?;
+    }
     let restored = read::value(&mut input, kind, found)?;
     if restored.is_empty() {
         return Err(input.damaged("a collection without elements"));

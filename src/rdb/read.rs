@@ -8,10 +8,10 @@ use bytes::Bytes;
 
 use super::input::{Error, Input};
 use super::packed::{Form, unpack, unpack_into};
-use super::{Field, Value, stream};
+use super::{Field, Value, stream, valkey};
 
 /// The version of the format that Valkey 9 writes.
-pub(super) const VERSION_VALKEY: u32 = 80;
+pub(super) const VERSION_VALKEY: u32 = valkey::VERSION as u32;
 
 /// What stands between the members of a sorted set.
 #[derive(Clone, Copy)]
@@ -22,6 +22,10 @@ enum Score {
 
 /// Reads what stands behind a key, whose type is `kind`.
 pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8, version: u32) -> Result<Value, Error> {
+    // From this number on, Valkey's types are not those of Redis.
+    if version == VERSION_VALKEY && kind > valkey::EXPIRING_HASH {
+        return Err(Error::Unknown { offset: input.offset(), kind });
+    }
     Ok(match kind {
         0 => Value::String(input.text()?),
         1 => Value::List(texts(input)?),
@@ -36,7 +40,7 @@ pub(super) fn value<R: Read>(input: &mut Input<R>, kind: u8, version: u32) -> Re
         12 => Value::Sorted(scored(input, Form::Ziplist)?),
         13 => Value::Hash(paired(input, Form::Ziplist)?),
         14 => Value::List(nodes(input, false)?),
-        15 | 19 | 21 => Value::Stream(Box::new(stream::read(input, kind)?)),
+        15 | 19 | 21 | 26 | 27 => Value::Stream(Box::new(stream::read(input, kind)?)),
         16 => Value::Hash(paired(input, Form::Listpack)?),
         17 => Value::Sorted(scored(input, Form::Listpack)?),
         18 => Value::List(nodes(input, true)?),
@@ -195,6 +199,18 @@ pub(super) fn module_name(id: u64) -> String {
     let letter =
         |place: u32| LETTERS[usize::from((id >> (10 + 6 * place)).to_le_bytes()[0] & 0x3f)];
     (0..9).rev().map(|place| char::from(letter(place))).collect()
+}
+
+/// The opcode with which Redis 8.6 and later begin what modules have attached to the next key.
+pub(super) const KEY_METADATA: u8 = 243;
+
+/// Reads past what stands behind [`KEY_METADATA`].
+pub(super) fn skip_key_metadata<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
+    for _ in 0..input.length()? {
+        let _class = input.array::<4>()?;
+        skip_module(input)?;
+    }
+    Ok(())
 }
 
 /// Reads past the data of a module, whatever it means.

@@ -3,6 +3,7 @@
 //! Owns the entries, groups and consumers of one. Entries stand in listpacks of some hundred, each of which begins with the fields
 //! that most of its entries have. Source: Redis 7.2, `t_stream.c` and `rdbSaveObject`.
 
+use std::collections::BTreeMap;
 use std::io::Read;
 
 use bytes::Bytes;
@@ -117,7 +118,7 @@ fn id<R: Read>(input: &mut Input<R>) -> Result<StreamId, Error> {
     Ok(StreamId { millis: input.length()?, sequence: input.length()? })
 }
 
-/// Reads a stream as version 15, 19 or 21 of its type.
+/// Reads a stream as version 15, 19, 21, 26 or 27 of its type.
 pub(super) fn read<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream, Error> {
     const DAMAGED: &str = "entries of a stream that cannot be read";
     let mut stream = Stream::default();
@@ -147,13 +148,53 @@ pub(super) fn read<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Stream, Er
         let group = group(input, kind)?;
         stream.groups.push(group);
     }
+    if kind >= 26 {
+        skip_producers(input)?;
+    }
     Ok(stream)
+}
+
+/// Reads past the records by which Redis 8.6 recognizes a repeated `XADD … IDMP`. That option does not exist here.
+fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
+    let (_duration, _size_max) = (input.length()?, input.length()?);
+    for _ in 0..input.length()? {
+        let _producer = input.text()?;
+        for _ in 0..input.length()? {
+            let (_request, _entry) = (input.text()?, id(input)?);
+        }
+    }
+    let (_added, _repeated) = (input.length()?, input.length()?);
+    Ok(())
+}
+
+/// Reads the entries that `XNACK` of Redis 8.8 has released. They have no consumer there, and `XPENDING` shows an empty name. Here
+/// the consumer with that name gets them. Their time of delivery is 0, so that anybody can claim them at once.
+fn released<R: Read>(
+    input: &mut Input<R>,
+    all: &mut BTreeMap<StreamId, Pending>,
+    consumers: &mut Vec<Consumer>,
+) -> Result<(), Error> {
+    let mut pending = Vec::new();
+    for _ in 0..input.length()? {
+        let taken = all.remove(&raw_id(input.array()?));
+        pending.push(taken.ok_or_else(|| input.damaged("a released entry that is not pending"))?);
+    }
+    if pending.is_empty() {
+        return Ok(());
+    }
+    let known = consumers.iter().position(|consumer| consumer.name.is_empty());
+    let new = || Consumer { name: Bytes::new(), seen: 0, active: None, pending: Vec::new() };
+    let mut nobody = known.map_or_else(new, |place| consumers.remove(place));
+    nobody.pending.append(&mut pending);
+    nobody.pending.sort_by_key(|pending| pending.id);
+    consumers.insert(0, nobody);
+    Ok(())
 }
 
 fn group<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Group, Error> {
     let (name, last) = (input.text()?, id(input)?);
     let read = if kind >= 19 { known(input.length()?) } else { None };
-    let mut all = std::collections::BTreeMap::new();
+    let mut all = BTreeMap::new();
     for _ in 0..input.length()? {
         input.elements(1)?;
         let (id, at) = (raw_id(input.array()?), input.number()?);
@@ -171,6 +212,9 @@ fn group<R: Read>(input: &mut Input<R>, kind: u8) -> Result<Group, Error> {
             pending.push(taken.ok_or_else(|| input.damaged(unknown))?);
         }
         consumers.push(Consumer { name, seen, active, pending });
+    }
+    if kind >= 27 {
+        released(input, &mut all, &mut consumers)?;
     }
     if !all.is_empty() {
         return Err(input.damaged("an entry that was delivered to no consumer"));

@@ -89,7 +89,13 @@ pub fn put_field(out: &mut Vec<u8>, first: u64, name: &[u8], value: &[u8], deadl
 
 /// Ends what `DUMP` gives: `payload` has the type's number and the value.
 pub fn end_payload(payload: &mut Vec<u8>) {
-    payload.extend(version_of(payload).to_le_bytes());
+    let version = version_of(payload);
+    seal_payload(payload, version);
+}
+
+/// Appends a version and the checksum.
+pub(crate) fn seal_payload(payload: &mut Vec<u8>, version: u16) {
+    payload.extend(version.to_le_bytes());
     let sum = crc64(0, payload);
     payload.extend(sum.to_le_bytes());
 }
@@ -115,11 +121,16 @@ impl FileWriter {
 
     /// Begins a key, behind which its value is to be written. The deadline is in milliseconds since the Unix epoch.
     pub fn put_key(out: &mut Vec<u8>, kind: Kind, key: &[u8], deadline: Option<u64>) {
+        Self::put_head(out, kind.number(), key, deadline);
+    }
+
+    /// The same for a type by its number.
+    pub(super) fn put_head(out: &mut Vec<u8>, kind: u8, key: &[u8], deadline: Option<u64>) {
         if let Some(deadline) = deadline {
             out.push(252);
             out.extend(deadline.to_le_bytes());
         }
-        out.push(kind.number());
+        out.push(kind);
         put_text(out, key);
     }
 

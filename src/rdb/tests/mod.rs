@@ -337,3 +337,83 @@ fn fields_that_expire_are_read_as_valkey_9_writes_them() {
     let entry = FileReader::new(&file[..]).unwrap().next_key().unwrap().unwrap();
     assert_eq!(entry.value, Value::Hash(fields));
 }
+
+/// Files that these servers saved in cluster mode behind the same commands.
+#[test]
+fn files_of_current_servers_in_cluster_mode_are_read() {
+    let entries = r#"1-1[(b"a", b"1")] 2-1[(b"a", b"2")] 3-1[(b"a", b"3")]"#;
+    let expected = [
+        ("0 hash", r#"0 b"a":b"1"@4000000000000 b"b":b"2"@0"#),
+        ("0 jobs", &format!(r#"0 {entries} b"g"@3-1 b"w":1-1,2-1,3-1"#)),
+        ("0 string", "0 hello"),
+    ];
+    let expected = BTreeMap::from(expected.map(|(key, value)| (key.to_owned(), value.to_owned())));
+    for (version, file) in [
+        ("Redis 7.4", &include_bytes!("redis-7.4-cluster.rdb")[..]),
+        ("Redis 8.8", include_bytes!("redis-8.8-cluster.rdb")),
+        ("Valkey 9.1", include_bytes!("valkey-9.1-cluster.rdb")),
+    ] {
+        assert_eq!(read(file), (expected.clone(), Vec::new()), "{version}");
+        let mut converted = Vec::new();
+        file_for_valkey(FileReader::new(file).unwrap(), &mut converted).unwrap();
+        assert!(converted.starts_with(b"VALKEY080"));
+        assert_eq!(read(&converted).0, expected, "{version}");
+    }
+}
+
+/// `XNACK` has released two entries of `jobs`. Two producers have added to `once` with `IDMP` and `IDMPAUTO`.
+#[test]
+fn streams_of_redis_8_8_keep_their_released_entries() {
+    let (keys, _) = read(include_bytes!("redis-8.8-streams.rdb"));
+    assert!(keys["0 jobs"].ends_with(r#"b"g"@3-1 b"":1-1,3-1 b"w":2-1"#), "{keys:?}");
+    assert_eq!(keys["0 once"].matches("9000000000000-").count(), 4, "{keys:?}");
+}
+
+#[test]
+fn metadata_of_a_key_is_left_out() {
+    let metadata = b"\xf3\x01meta\x02\x05\x00";
+    let file = [&b"REDIS0013"[..], metadata, b"\x00\x01k\x01v\xff", &[0; 8]].concat();
+    let (keys, left_out) = read(&file);
+    assert_eq!((keys["0 k"].as_str(), left_out.len()), ("0 v", 1));
+    let mut payload = [&metadata[..], b"\x00\x01v"].concat();
+    seal_payload(&mut payload, 13);
+    assert_eq!(restore(&payload, LIMITS).unwrap(), Value::String("v".into()));
+}
+
+#[test]
+fn an_error_for_something_newer_names_the_version() {
+    let refusal = |file: &[u8]| {
+        let mut reader = FileReader::open(file).unwrap();
+        let error = reader.next_key().unwrap_err();
+        format!("{}: {error}", reader.origin())
+    };
+    assert_eq!(
+        refusal(include_bytes!("redis-8.8-array.rdb")),
+        "written by Redis 8.8.0 in RDB version 14, key 'scores': the RDB type 28 before byte 92 is not supported"
+    );
+    assert_eq!(
+        refusal(b"REDIS0015\xfa\x09redis-ver\x068.10.0\xfe\x00"),
+        "written by Redis 8.10.0 in RDB version 15: RDB version 15 is not supported; the latest that can be read is 14 (Redis 8.8)"
+    );
+    assert_eq!(
+        refusal(b"VALKEY081\xfa\x0avalkey-ver\x059.2.0\xfe\x00"),
+        "written by Valkey 9.2.0 in RDB version 81: RDB version 81 is not supported; the latest that can be read is 80 (Valkey 9.1)"
+    );
+    assert!(refusal(b"VALKEY080\x17\x01k").contains("RDB type 23"));
+    assert!(refusal(b"VALKEY080\xf3").contains("import of slots"));
+    assert!(FileReader::new(&b"REDIS0015"[..]).is_err());
+}
+
+#[test]
+fn fields_that_expire_are_written_as_valkey_9_reads_them() {
+    let field =
+        |name: &'static str, deadline| Field { name: name.into(), value: "v".into(), deadline };
+    let hash = Value::Hash(vec![field("a", Some(0x0102)), field("b", None)]);
+    let converted = payload_for_valkey(payload(&hash));
+    let expected =
+        b"\x16\x02\x01a\x01v\x02\x01\0\0\0\0\0\0\x01b\x01v\xff\xff\xff\xff\xff\xff\xff\xff\x50\0";
+    assert_eq!(converted[..converted.len() - 8], *expected);
+    assert_eq!(restore(&converted, LIMITS).unwrap(), hash);
+    let plain = payload(&Value::Hash(vec![field("b", None)]));
+    assert_eq!(payload_for_valkey(plain.clone()), plain);
+}
