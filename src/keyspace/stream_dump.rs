@@ -67,7 +67,8 @@ pub(super) fn plain(stream: &Stream, clocks: Clocks) -> rdb::Stream {
 pub(super) fn load(plain: &rdb::Stream, clocks: Clocks) -> Result<Stream, Error> {
     let steady = |at: u64| {
         let at = clocks.offset.unwrap_or_default().to_steady(Timestamp::from_millis(at));
-        at.min(clocks.steady)
+        // A keyspace that loads a file has not been told the time yet, so it cannot know what lies in the future.
+        if clocks.steady == Timestamp::ZERO { at } else { at.min(clocks.steady) }
     };
     let mut stream = Stream::default();
     for rdb::StreamEntry { id, fields } in &plain.entries {

@@ -140,3 +140,30 @@ fn a_value_above_the_limit_is_refused() {
     assert!(refused.contains('9') && refused.contains('8'), "{refused}");
     to.expect(&[("EXISTS k", ":0")]);
 }
+
+#[test]
+fn pending_entries_and_consumers_of_a_file_keep_their_age() {
+    let mut from = Script::new();
+    for request in ["XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g busy STREAMS s >"] {
+        from.run(request);
+    }
+    let file = from.keyspace.snapshot().redis_file().collect::<Vec<_>>().concat();
+    // As at the start of a node, no entry has told this keyspace the time.
+    let mut to = Script::new();
+    to.keyspace = crate::keyspace::Keyspace::new(Limits::default());
+    to.keyspace.load(FileReader::new(&file[..]).unwrap().next_key().unwrap().unwrap()).unwrap();
+    from.wait(250);
+    to.wait(250);
+    for request in ["XPENDING s g - + 1", "XINFO CONSUMERS s g", "XAUTOCLAIM s g other 251 0"] {
+        assert_eq!(to.run(request), from.run(request), "{request}");
+    }
+}
+
+#[test]
+fn a_payload_of_a_later_version_is_refused_with_that_version() {
+    let mut payload = b"\x00\x01v".to_vec();
+    crate::rdb::seal_payload(&mut payload, 15);
+    let refused = restore(&mut Script::new(), "k", payload.into(), "");
+    let start = "-ERR DUMP payload version or checksum are wrong: RDB version 15 is not supported";
+    assert!(refused.starts_with(start), "{refused}");
+}
