@@ -154,6 +154,68 @@ await test("rough trims of a stream are followed, and a backup of the replica ta
   assert.equal(await (await node(["serve", "--restore", join(folder, "backup")])).client.incr("k"), 1);
 });
 
+const says = (bridge, text) => until(async () => text.test(await bridge.follow()));
+
+async function keptItsKeys(old) {
+  assert.doesNotMatch(await old.client.info("commandstats"), /cmdstat_flush/);
+}
+
+await test("a key that Redis refuses costs that key alone, is named, and is sent again", async () => {
+  const old = await redis(["--databases", 2, "--proto-max-bulk-len", "1mb"]);
+  await old.client.multi().set("kept", "v").set("secret", "old").set("large", "old").exec();
+  const bridge = await following(old);
+  await bridge.follow("--promote", "--write-back");
+  await old.client.acl("SETUSER", "default", "resetkeys", "~[^s]*");
+  const other = connect(bridge.port, { db: 5 });
+  await bridge.client.set("secret", "new");
+  await says(bridge, /^writing back.*refused the key 'secret' of database 0: NOPERM/);
+  await other.set("kept", "of another database");
+  await bridge.client.mset("large", Buffer.alloc(3e6), "later", "v", "medium", Buffer.alloc(5e5));
+  await assert.rejects(bridge.follow("--demote"), /refused 3 keys, such as 'large'/);
+  assert.deepEqual(await old.client.mget("kept", "large", "later"), ["v", "old", "v"]);
+  assert.equal(await old.client.strlen("medium"), 5e5);
+  await other.del("kept");
+  await old.client.acl("SETUSER", "default", "allkeys");
+  await old.client.config("SET", "proto-max-bulk-len", "8mb");
+  await says(bridge, /^writing back to \S+ 5 keys\n/);
+  assert.deepEqual([await old.client.get("secret"), await old.client.strlen("large")], ["new", 3e6]);
+  await bridge.follow("--demote");
+  await keptItsKeys(old);
+});
+
+await test("fields that expire are written back, or their hash alone is refused", async () => {
+  const old = await redis();
+  await old.client.multi().set("kept", "v").hset("h", "f", 1, "g", 2).exec();
+  const bridge = await following(old);
+  await bridge.follow("--promote", "--write-back");
+  await bridge.client.multi().call("HPEXPIREAT", "h", 4e12, "FIELDS", 1, "f").set("later", "v").exec();
+  if ((await old.client.command("INFO", "HPEXPIREAT"))[0]) {
+    await bridge.follow("--demote");
+    assert.deepEqual(await old.client.call("HPEXPIRETIME", "h", "FIELDS", 2, "f", "g"), [4e12, -1]);
+  } else {
+    await assert.rejects(bridge.follow("--demote"), /refused the key 'h'/);
+  }
+  assert.equal(await old.client.dbsize(), 3);
+  await keptItsKeys(old);
+});
+
+await test("a new copy behind a broken link removes deleted keys, and none that only Redis can hold", async () => {
+  const old = await redis();
+  await old.client.multi().set("kept", "v").set("deleted", "v").set("huge", Buffer.alloc(40e6)).exec();
+  const bridge = await following(old);
+  await bridge.follow("--promote", "--write-back", "--force");
+  await bridge.client.set("first", "v");
+  await until(() => old.client.exists("first"));
+  await old.client.config("SET", "min-replicas-to-write", 5);
+  await bridge.client.multi().del("deleted").set("later", "v").exec();
+  await bridge.reaches("disconnected");
+  await old.client.client("KILL", "TYPE", "normal");
+  await old.client.config("SET", "min-replicas-to-write", 0);
+  await bridge.reaches("writing");
+  assert.deepEqual((await old.client.keys("*")).sort(), ["first", "huge", "kept", "later"]);
+  await keptItsKeys(old);
+});
+
 await test("one bridge writes back at a time, and a Redis that evicts or dies costs no key", async () => {
   const old = await redis(["--maxmemory", "8mb", "--maxmemory-policy", "allkeys-lru", "--repl-diskless-sync-delay", 60]);
   const first = await node(["follow", old.url, "--write-back"]);

@@ -30,6 +30,14 @@ pub enum Error {
     /// The snapshot of Redis cannot be read.
     #[error("the snapshot of Redis: {0}")]
     Snapshot(#[from] rdb::Error),
+    /// A part of the snapshot cannot be read.
+    #[error("the snapshot of Redis ({origin}): {source}")]
+    Unreadable {
+        /// The server's version, and the key if it is known.
+        origin: String,
+        /// What is wrong.
+        source: rdb::Error,
+    },
     /// The cluster has keys of its own.
     #[error(
         "the cluster has {keys} keys, which following would remove; follow with an empty cluster"
@@ -56,6 +64,12 @@ pub enum Error {
     Incomplete {
         /// How many keys and commands.
         count: u64,
+    },
+    /// Redis lacks something that the cluster has. Remove the cause and try again.
+    #[error("{report}")]
+    Lacking {
+        /// What it lacks, and why.
+        report: String,
     },
     /// The copy has not caught up. Nothing has changed; try again.
     #[error("the copy has not caught up within {0:?}; nothing has changed")]

@@ -15,6 +15,7 @@ mod link;
 mod messages;
 mod parts;
 mod proxy;
+mod refusals;
 mod replica;
 mod shared;
 mod snapshot;
@@ -67,7 +68,8 @@ impl Bridge {
         let Some(address) = Address::read(&node.config().bridge)? else { return Ok(None) };
         let (switch, held) = Switch::new();
         let activity = Mutex::new(Activity::Starting);
-        let shared = Arc::new(Shared { node: node.clone(), address, switch, activity });
+        let lacking = Mutex::default();
+        let shared = Arc::new(Shared { node: node.clone(), address, switch, activity, lacking });
         let (orders, inbox) = mpsc::channel(1);
         let (failed, failure) = watch::channel(None);
         let running = Box::pin(stages::run(Arc::clone(&shared), held, inbox));

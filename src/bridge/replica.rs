@@ -32,11 +32,12 @@ const COMMAND_MAX: usize = 1024 * 1024 * 1024;
 pub(super) async fn follow(shared: &Shared, steps: &Mutex<Steps>) -> Error {
     loop {
         let Err(error) = replicate(shared, steps).await;
-        if !matches!(error, Error::Link(_) | Error::Redis { .. } | Error::Snapshot(_)) {
+        let is_snapshot = matches!(error, Error::Snapshot(_) | Error::Unreadable { .. });
+        if !is_snapshot && !matches!(error, Error::Link(_) | Error::Redis { .. }) {
             return error;
         }
         shared.show(&Activity::Disconnected { why: error.to_string() });
-        sleep(if matches!(error, Error::Snapshot(_)) { RETRY_SNAPSHOT } else { RETRY }).await;
+        sleep(if is_snapshot { RETRY_SNAPSHOT } else { RETRY }).await;
     }
 }
 

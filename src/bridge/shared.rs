@@ -31,6 +31,8 @@ pub(super) struct Shared {
     pub(super) address: Address,
     pub(super) switch: Switch,
     pub(super) activity: Mutex<Activity>,
+    /// What Redis lacked after the last round of writing back.
+    pub(super) lacking: Mutex<Option<String>>,
 }
 
 impl Shared {
@@ -78,7 +80,10 @@ impl fmt::Display for Shared {
             Activity::Loading => write!(f, "loading the snapshot of {redis}: {keys} keys"),
             Activity::Following => write!(f, "following {redis}: {keys} keys, offset {offset}"),
             Activity::Copying => write!(f, "copying {keys} keys to {redis}"),
-            Activity::WritingBack => write!(f, "writing back to {redis}: {keys} keys"),
+            Activity::WritingBack => {
+                write!(f, "writing back to {redis}: {keys} keys")?;
+                self.lacking.lock().as_ref().map_or(Ok(()), |report| write!(f, "; {report}"))
+            }
             Activity::Disconnected { why } => write!(f, "disconnected from {redis}: {why}"),
             Activity::Promoted => write!(f, "promoted: {keys} keys; {redis} is not used"),
         }?;

@@ -97,9 +97,11 @@ async fn receive(
 /// Ends early when nobody takes the portions. Blocks.
 fn decode(mut incoming: Incoming, to: &mpsc::Sender<Portion>) -> Result<(), Error> {
     let send = |portion| to.blocking_send(portion).map_err(|_| io::Error::other("given up"));
-    let mut reader = FileReader::new(&mut incoming)?;
+    let mut reader = FileReader::open(&mut incoming)?;
     let (mut held, mut bytes) = (Vec::new(), 0_usize);
-    while let Some(entry) = reader.next_key()? {
+    while let Some(entry) =
+        reader.next_key().map_err(|source| Error::Unreadable { origin: reader.origin(), source })?
+    {
         for operation in parts::operations(entry) {
             let operation = match operation {
                 Ok(operation) => operation,

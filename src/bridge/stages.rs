@@ -36,8 +36,6 @@ const HOLD_MAX: Duration = Duration::from_secs(5);
 const PAUSE: Duration = Duration::from_millis(50);
 /// The time after a round that has failed.
 const PAUSE_FAILED: Duration = Duration::from_secs(2);
-/// The time after a round that Redis has not taken. It is likely to refuse the next whole copy too.
-const PAUSE_REFUSED: Duration = Duration::from_secs(60);
 
 /// What an operator asks of a bridge.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -269,7 +267,9 @@ impl Stages {
         if steps.mark.refused > 0 && !force {
             return Err(Error::Incomplete { count: steps.mark.refused });
         }
-        let redis = link.filter(|_| write_back).map(|link| WriteBack::in_step(&self.shared, link));
+        let in_step = |link| WriteBack::in_step(&self.shared, link, steps.mark.refused > 0);
+        let redis = link.filter(|_| write_back).map(in_step);
+        *self.shared.lacking.lock() = None;
         steps.appoint(Primary::Cluster).await?;
         held.open_to_cluster();
         self.shared.show(if write_back { &Activity::WritingBack } else { &Activity::Promoted });
@@ -310,7 +310,7 @@ impl Stages {
         let shared = &self.shared;
         loop {
             let began = Instant::now();
-            let pause = match redis.round(shared).await {
+            let pause = match redis.round(shared, false).await {
                 Ok(()) => began.elapsed().saturating_mul(3).clamp(PAUSE, PAUSE_FAILED),
                 Err(error @ Error::OtherBridge { .. }) => {
                     tracing::error!(%error, "bridge: not writing back");
@@ -318,8 +318,7 @@ impl Stages {
                 }
                 Err(error) => {
                     shared.show(&Activity::Disconnected { why: error.to_string() });
-                    let is_refused = matches!(error, Error::Redis { .. } | Error::Unfit(_));
-                    if is_refused { PAUSE_REFUSED } else { PAUSE_FAILED }
+                    PAUSE_FAILED
                 }
             };
             let (order, asker) = tokio::select! {
@@ -330,7 +329,7 @@ impl Stages {
                 Order::Promote { write_back: false, .. } => {
                     // Writes at other nodes are applied here first, if there is a leader.
                     let _confirmed = shared.node.consensus().confirm_read().await;
-                    let failure = redis.round(shared).await.err();
+                    let failure = redis.complete(shared).await.err();
                     shared.show(&Activity::Promoted);
                     answer(asker, Ok(failure.map(|error| format!("Redis lacks changes: {error}"))));
                     return Ok(Stage::Promoted);
@@ -350,13 +349,13 @@ impl Stages {
 
     async fn demote(&self, messages: &Messages, redis: &mut WriteBack) -> Result<(), Error> {
         let shared = &self.shared;
-        redis.round(shared).await?;
+        redis.complete(shared).await?;
         in_time(CATCH_UP_MAX, messages.flush()).await?;
         let held = in_time(HOLD_MAX, shared.switch.hold()).await?;
         let mut steps = self.steps.lock().await;
         steps.appoint(Primary::Neither).await?;
         let last = async {
-            redis.round(shared).await?;
+            redis.complete(shared).await?;
             redis.load_scripts(shared).await
         };
         if let Err(error) = in_time(HOLD_MAX, last).await.flatten() {

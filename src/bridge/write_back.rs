@@ -1,34 +1,68 @@
 //! The way back: the cluster's keys, written to a Redis in rounds.
 //!
-//! Owns what Redis is known to have. A round sends each key that has changed since the round before, whole. Invariant: after a
-//! round that has not succeeded, nothing is known, and the next one empties Redis and sends everything.
+//! Owns what Redis is known to have. A round sends each key that has changed since the round before, whole. After a round that
+//! has failed, nothing is known: the next one overwrites all keys, and only then removes those that the cluster does not have.
+//! Invariants: Redis is never emptied; a key that it refuses costs that key alone.
 
+use std::collections::BTreeSet;
 use std::io;
+use std::sync::Arc;
 
+use bytes::Bytes;
 use tokio::sync::mpsc;
 
 use super::error::Error;
-use super::link::{Link, Pipeline, field};
+use super::link::{Link, Pipeline, QUIET_MAX, field, within};
+use super::refusals::{KEYS_MAX, Place, Refusals};
 use super::shared::{Activity, Shared};
+use crate::command::entry::DATABASES;
 use crate::keyspace::{Change, Keyspace, Snapshot};
-use crate::node;
+use crate::resp::Value;
+use crate::{node, rdb};
 
-/// How many bytes are sent before the replies are read.
+/// How many bytes are sent before the replies are read. A key with more is sent alone.
 const TOGETHER_MAX: usize = 256 * 1024;
+
+/// How the errors begin with which Redis refuses every write, whatever its key.
+const UNAVAILABLE: [&str; 7] =
+    ["BUSY ", "LOADING ", "MASTERDOWN ", "MISCONF ", "NOAUTH ", "NOREPLICAS ", "READONLY "];
 
 /// A Redis that is kept equal to the cluster.
 #[derive(Default)]
 pub(super) struct WriteBack {
-    /// What it has, and the connection that proves that it has not restarted since.
-    known: Option<(Link, Snapshot)>,
+    /// What it was sent, and the connection that proves that it has not restarted since.
+    known: Option<(Link, Arc<Snapshot>)>,
+    /// What it is; asked once for each connection.
+    server: Option<Server>,
+    refusals: Refusals,
+    spared: Spared,
+}
+
+#[derive(Clone, Copy)]
+struct Server {
+    is_valkey: bool,
     /// How many keys it had evicted when the copy began.
     evicted: Option<u64>,
 }
 
+/// The keys that the cluster had refused before a forced promotion. Redis has their only copy, so they are never removed.
+#[derive(Default)]
+enum Spared {
+    #[default]
+    None,
+    /// Those that Redis has and this state lacks. They are not listed yet.
+    Beside(Arc<Snapshot>),
+    Keys(BTreeSet<Place>),
+    /// Too many to list.
+    All,
+}
+
 impl WriteBack {
     /// For a Redis that has what the cluster has now.
-    pub(super) fn in_step(shared: &Shared, link: Link) -> Self {
-        Self { known: Some((link, snapshot(shared))), evicted: None }
+    pub(super) fn in_step(shared: &Shared, link: Link, has_more: bool) -> Self {
+        let now = snapshot(shared);
+        let spared = if has_more { Spared::Beside(Arc::clone(&now)) } else { Spared::None };
+        Self { known: Some((link, now)), spared, ..Self::default() }
     }
 
     /// For a Redis without keys. Fails if it has some.
@@ -37,39 +71,124 @@ impl WriteBack {
         if info.contains("keys=") { Err(Error::RedisNotEmpty) } else { Ok(Self::default()) }
     }
 
-    /// Gives Redis all that this node has applied. Cancel safety: safe.
-    pub(super) async fn round(&mut self, shared: &Shared) -> Result<(), Error> {
-        let (mut link, before) = match self.known.take() {
+    /// Gives Redis all that this node has applied, also what it has refused before. Fails unless it has taken everything.
+    ///
+    /// Cancel safety: safe.
+    pub(super) async fn complete(&mut self, shared: &Shared) -> Result<(), Error> {
+        self.round(shared, true).await?;
+        self.refusals.report().map_or(Ok(()), |report| Err(Error::Lacking { report }))
+    }
+
+    /// Gives Redis all that this node has applied. What it has refused is sent again after a pause, or at once if `is_urgent`.
+    ///
+    /// Cancel safety: safe.
+    pub(super) async fn round(&mut self, shared: &Shared, is_urgent: bool) -> Result<(), Error> {
+        let known = self.known.take().filter(|_| !self.refusals.wants_copy(is_urgent));
+        let (mut link, before) = match known {
             Some((link, before)) => (link, Some(before)),
             None => {
-                let mut link = shared.link().await?;
+                let link = shared.link().await?;
                 // This node may have stood still while another one handed the writes to Redis.
                 shared.node.consensus().confirm_read().await.map_err(|_| node::Error::TryAgain)?;
                 shared.check_own()?;
                 shared.show(&Activity::Copying);
-                self.evicted = None;
-                link.ask(&[b"FLUSHALL", b"ASYNC"]).await?;
+                (self.server, self.refusals) = (None, Refusals::default());
                 (link, None)
             }
         };
         let now = snapshot(shared);
         shared.check_own()?;
-        if self.evicted.is_none() {
-            self.evicted = evicted(&mut link).await?;
-        }
-        let (outbox, mut pipelines) = mpsc::channel(2);
+        let server = match self.server {
+            Some(server) => server,
+            None => *self.server.insert(Server::ask(&mut link).await?),
+        };
+        self.list_spared(&mut link).await?;
+        let filled = if before.is_none() { filled(&mut link).await? } else { Vec::new() };
+        let (outbox, mut batches) = mpsc::channel(2);
+        let (state, again) = (Arc::clone(&now), self.refusals.due(is_urgent));
         let encoded = tokio::task::spawn_blocking(move || {
-            encode(&now, before.as_ref(), &outbox);
-            now
+            let again = again.into_iter().map(|(database, key)| state.change_of(database, key));
+            encode(state.changes(before.as_deref()).chain(again), server, &outbox);
         });
-        while let Some(pipeline) = pipelines.recv().await {
-            link.run(&pipeline).await?;
+        let mut sender = Sender { shared, link: &mut link, selected: None, apart: None };
+        while let Some(batch) = batches.recv().await {
+            sender.send(batch, &mut self.refusals).await?;
         }
-        if evicted(&mut link).await? > self.evicted {
-            return Err(Error::Unfit("Redis evicts keys; raise its maxmemory"));
+        encoded.await.map_err(io::Error::from)?;
+        for database in filled {
+            match self.remove_others(&mut sender, database, &now).await {
+                Err(Error::Redis { reply }) => self.refusals.note_gap(format!(
+                    "Redis may still have deleted keys in database {database}: {reply}"
+                )),
+                removed => removed?,
+            }
         }
-        self.known = Some((link, encoded.await.map_err(io::Error::from)?));
+        if evicted(&mut link).await? > server.evicted {
+            self.refusals.note_gap("Redis evicts keys; raise its maxmemory".to_owned());
+        }
+        self.known = Some((link, now));
+        *shared.lacking.lock() = self.refusals.report();
         shared.show(&Activity::WritingBack);
+        Ok(())
+    }
+
+    /// Finds the keys that only Redis has, if that is still to be done.
+    async fn list_spared(&mut self, link: &mut Link) -> Result<(), Error> {
+        let Spared::Beside(state) = &self.spared else { return Ok(()) };
+        let list = async {
+            let mut keys = BTreeSet::new();
+            for database in filled(link).await? {
+                select(link, database).await?;
+                let mut cursor = Some(Bytes::from_static(b"0"));
+                while let Some(from) = cursor {
+                    let page;
+                    (cursor, page) = scan(link, &from).await?;
+                    let others = page.into_iter().filter(|key| !state.has(database, key));
+                    keys.extend(others.map(|key| (database, Bytes::copy_from_slice(&key))));
+                    if keys.len() > KEYS_MAX {
+                        return Ok(Spared::All);
+                    }
+                }
+            }
+            Ok(Spared::Keys(keys))
+        };
+        self.spared = match list.await {
+            Err(Error::Redis { reply }) if !is_unavailable(&reply) => Spared::All,
+            listed => listed?,
+        };
+        Ok(())
+    }
+
+    /// Removes the keys of a database that the cluster does not have.
+    async fn remove_others(
+        &mut self,
+        sender: &mut Sender<'_>,
+        database: u8,
+        now: &Snapshot,
+    ) -> Result<(), Error> {
+        let spared = match &self.spared {
+            Spared::None => None,
+            Spared::Keys(keys) => Some(keys),
+            Spared::Beside(_) | Spared::All => {
+                let why =
+                    "Redis has keys that the cluster has refused, and may still have deleted ones";
+                self.refusals.note_gap(why.to_owned());
+                return Ok(());
+            }
+        };
+        sender.select(database).await?;
+        let mut cursor = Some(Bytes::from_static(b"0"));
+        while let Some(from) = cursor {
+            let page;
+            (cursor, page) = scan(sender.link, &from).await?;
+            let mut batch = Batch { database, ..Batch::default() };
+            for key in page.into_iter().filter(|key| !now.has(database, key)) {
+                if spared.is_none_or(|spared| !spared.contains(&(database, key.clone()))) {
+                    batch.push(Bytes::copy_from_slice(&key), None, None);
+                }
+            }
+            sender.send(batch, &mut self.refusals).await?;
+        }
         Ok(())
     }
 
@@ -83,32 +202,166 @@ impl WriteBack {
     }
 }
 
+impl Server {
+    async fn ask(link: &mut Link) -> Result<Self, Error> {
+        let info = link.text(&[b"INFO", b"server"]).await?;
+        let is_valkey = field(&info, "valkey_version").is_some();
+        Ok(Self { is_valkey, evicted: evicted(link).await? })
+    }
+}
+
 async fn evicted(link: &mut Link) -> Result<Option<u64>, Error> {
     let info = link.text(&[b"INFO", b"stats"]).await?;
     Ok(field(&info, "evicted_keys").and_then(|count| count.parse().ok()))
 }
 
-fn snapshot(shared: &Shared) -> Snapshot {
-    shared.node.consensus().with_state(Keyspace::snapshot)
+/// The databases in which Redis has keys, of those that the cluster has.
+async fn filled(link: &mut Link) -> Result<Vec<u8>, Error> {
+    let info = link.text(&[b"INFO", b"keyspace"]).await?;
+    Ok((0..DATABASES).filter(|number| field(&info, &format!("db{number}")).is_some()).collect())
+}
+
+async fn select(link: &mut Link, database: u8) -> Result<(), Error> {
+    let mut pipeline = Pipeline::default();
+    pipeline.select(database);
+    link.run(&pipeline).await.map(drop)
+}
+
+/// Gives the cursor of the next page, if there is one, and the keys of this page.
+async fn scan(link: &mut Link, cursor: &[u8]) -> Result<(Option<Bytes>, Vec<Bytes>), Error> {
+    let reply = link.ask(&[b"SCAN", cursor, b"COUNT", b"1000"]).await?;
+    let parts = if let Value::Array(parts) = &reply { &parts[..] } else { &[] };
+    let [Value::Bulk(next), Value::Array(keys)] = parts else {
+        return Err(Error::redis(format!("{reply:?}").as_bytes()));
+    };
+    let key = |key: &Value| if let Value::Bulk(key) = key { Some(key.clone()) } else { None };
+    Ok(((next != "0").then(|| next.clone()), keys.iter().filter_map(key).collect()))
+}
+
+fn snapshot(shared: &Shared) -> Arc<Snapshot> {
+    Arc::new(shared.node.consensus().with_state(Keyspace::snapshot))
+}
+
+fn is_unavailable(reply: &str) -> bool {
+    UNAVAILABLE.iter().any(|start| reply.starts_with(start))
+}
+
+/// Tells an error that concerns one command from one that ends the round. Gives the text of the first kind.
+fn refusal<T>(outcome: Result<T, Error>) -> Result<Option<String>, Error> {
+    match outcome {
+        Ok(_) => Ok(None),
+        Err(Error::Redis { reply }) if !is_unavailable(&reply) => Ok(Some(reply)),
+        Err(error) => Err(error),
+    }
+}
+
+/// One command for each of some keys of one database.
+#[derive(Default)]
+struct Batch {
+    database: u8,
+    /// Each with whether it is removed.
+    keys: Vec<(Bytes, bool)>,
+    pipeline: Pipeline,
+    /// Whether it is a single large key.
+    is_large: bool,
+}
+
+impl Batch {
+    fn push(&mut self, key: Bytes, payload: Option<&[u8]>, deadline: Option<u64>) {
+        if let Some(payload) = payload {
+            let at = deadline.unwrap_or(0).to_string();
+            self.pipeline.push(&[b"RESTORE", &key, at.as_bytes(), payload, b"REPLACE", b"ABSTTL"]);
+        } else {
+            self.pipeline.push(&[b"UNLINK", &key]);
+        }
+        self.keys.push((key, payload.is_none()));
+    }
+}
+
+/// The connections of one round.
+struct Sender<'a> {
+    shared: &'a Shared,
+    link: &'a mut Link,
+    selected: Option<u8>,
+    /// For large keys. Redis closes a connection whose request exceeds `proto-max-bulk-len` or `client-query-buffer-limit`.
+    apart: Option<Link>,
+}
+
+impl Sender<'_> {
+    /// Waits for the reply: behind a refused `SELECT`, keys would land in another database.
+    async fn select(&mut self, database: u8) -> Result<(), Error> {
+        if self.selected != Some(database) {
+            select(self.link, database).await?;
+            self.selected = Some(database);
+        }
+        Ok(())
+    }
+
+    async fn send(&mut self, batch: Batch, refusals: &mut Refusals) -> Result<(), Error> {
+        let Batch { database, keys, pipeline, is_large } = batch;
+        if let Some(why) = refusal(self.select(database).await)? {
+            // A database that does not exist has no key to remove.
+            let is_missing = why.contains("out of range");
+            for (key, is_removed) in keys {
+                refusals.note((database, key), (!(is_removed && is_missing)).then(|| why.clone()));
+            }
+            return Ok(());
+        }
+        if !is_large {
+            self.link.send(&pipeline).await?;
+        }
+        for (key, _) in keys {
+            let why = if is_large {
+                self.send_apart(database, &pipeline).await?
+            } else {
+                refusal(within(QUIET_MAX, self.link.value()).await)?
+            };
+            refusals.note((database, key), why);
+        }
+        Ok(())
+    }
+
+    /// Sends a large key. Gives why Redis has not taken it. If Redis is gone, the round fails on its other connection.
+    async fn send_apart(
+        &mut self,
+        database: u8,
+        pipeline: &Pipeline,
+    ) -> Result<Option<String>, Error> {
+        let mut link = match self.apart.take() {
+            Some(link) => link,
+            None => self.shared.link().await?,
+        };
+        select(&mut link, database).await?;
+        match link.run(pipeline).await {
+            Ok(_) => {
+                self.apart = Some(link);
+                Ok(None)
+            }
+            Err(Error::Link(error)) => Ok(Some(format!(
+                "a request of {} bytes failed ({error}); see proto-max-bulk-len and client-query-buffer-limit",
+                pipeline.bytes.len()
+            ))),
+            refused => refusal(refused),
+        }
+    }
 }
 
 /// Makes commands of the changes. Ends early when nobody takes them. Blocks.
-fn encode(now: &Snapshot, before: Option<&Snapshot>, to: &mpsc::Sender<Pipeline>) {
-    let (mut pipeline, mut selected) = (Pipeline::default(), None);
-    for Change { database, key, payload, deadline } in now.changes(before) {
-        if selected.replace(database) != Some(database) {
-            pipeline.select(database);
+fn encode(changes: impl Iterator<Item = Change>, server: Server, to: &mpsc::Sender<Batch>) {
+    let send = |batch: Batch| batch.keys.is_empty() || to.blocking_send(batch).is_ok();
+    let mut batch = Batch::default();
+    for Change { database, key, mut payload, deadline } in changes {
+        if server.is_valkey {
+            payload = payload.map(rdb::payload_for_valkey);
         }
-        if let Some(payload) = payload {
-            let at = deadline.unwrap_or(0).to_string();
-            pipeline.push(&[b"RESTORE", &key, at.as_bytes(), &payload, b"REPLACE", b"ABSTTL"]);
-        } else {
-            pipeline.push(&[b"UNLINK", &key]);
+        let is_large = payload.as_ref().is_some_and(|payload| payload.len() > TOGETHER_MAX);
+        if is_large || database != batch.database || batch.pipeline.bytes.len() >= TOGETHER_MAX {
+            let next = Batch { database, is_large, ..Batch::default() };
+            if !send(std::mem::replace(&mut batch, next)) {
+                return;
+            }
         }
-        let is_full = pipeline.bytes.len() >= TOGETHER_MAX;
-        if is_full && to.blocking_send(std::mem::take(&mut pipeline)).is_err() {
-            return;
-        }
+        batch.push(key, payload.as_deref(), deadline);
     }
-    let _taken = to.blocking_send(pipeline);
+    send(batch);
 }

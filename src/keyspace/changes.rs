@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::dump;
-use super::shards::{SHARDS, Shard};
+use super::shards::{SHARDS, Shard, shard_of};
 use super::snapshot::Snapshot;
 use super::value::{Record, Value};
 use crate::command::entry::DATABASES;
@@ -48,6 +48,29 @@ impl Snapshot {
             });
             gone.chain(changed).map(move |(key, record)| self.change(database, key.bytes(), record))
         })
+    }
+
+    /// Gives one key as it is now, whether it has changed or not.
+    pub(crate) fn change_of(&self, database: u8, key: Bytes) -> Change {
+        let record = self.record(database, &key);
+        self.change(database, key, record)
+    }
+
+    /// Tells whether it has a key, be that due or not.
+    pub(crate) fn has(&self, database: u8, key: &[u8]) -> bool {
+        self.record(database, key).is_some()
+    }
+
+    /// The keys of a database that are not due.
+    pub(crate) fn keys(&self, database: u8) -> impl Iterator<Item = &[u8]> {
+        let clocks = self.clocks();
+        let shards = (0..SHARDS).filter_map(move |at| self.shard(database, at));
+        let live = shards.flat_map(Shard::iter).filter(move |(_, record)| record.is_live(clocks));
+        live.map(|(key, _)| &**key)
+    }
+
+    fn record(&self, database: u8, key: &[u8]) -> Option<&Record> {
+        self.shard(database, shard_of(key))?.get(key)
     }
 
     /// The texts of the scripts that are kept.
