@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use super::discovery::Discovery;
 use crate::command::{Operation, Reply, Request};
 use crate::consensus::{Client, Receipt};
-use crate::keyspace::{Flags, Size};
+use crate::keyspace::{Flags, Keyspace, Size, Snapshot};
 use crate::node::bind::Patterns;
 use crate::node::status::State;
 use crate::node::{self, Interrupt, Node};
@@ -106,6 +106,9 @@ pub(super) trait Backend: Discovery + Send + Sync + 'static {
 
     /// How many keys each database has on this node.
     fn sizes(&self) -> Vec<Size>;
+
+    /// The state as this node has applied it.
+    fn snapshot(&self) -> Snapshot;
 }
 
 #[async_trait]
@@ -202,6 +205,10 @@ impl Backend for Node {
 
     fn sizes(&self) -> Vec<Size> {
         self.sizes()
+    }
+
+    fn snapshot(&self) -> Snapshot {
+        self.consensus().with_state(Keyspace::snapshot)
     }
 
     fn facts(&self) -> Facts {

@@ -107,7 +107,18 @@ impl Masters {
 
 /// The last look at which doors answer.
 #[derive(Default)]
-pub(super) struct Look(tokio::sync::Mutex<Option<Looked>>);
+pub(super) struct Look {
+    looked: tokio::sync::Mutex<Option<Looked>>,
+    /// The doors that answered then, or those that serve if they have changed since.
+    last: Mutex<Vec<Door>>,
+}
+
+impl Look {
+    /// The doors that serve, as far as that is known without waiting.
+    pub(super) fn last(&self) -> Vec<Door> {
+        self.last.lock().clone()
+    }
+}
 
 struct Looked {
     began: Instant,
@@ -119,11 +130,16 @@ struct Looked {
 /// sees it, so each other door is tried. One look serves all who asked before it began: node-redis 5 waits for ever for a master that was
 /// named and is dead.
 pub(super) async fn serving(shared: &Shared) -> Vec<Door> {
+    serving_within(shared, Duration::ZERO).await
+}
+
+/// The same, but a look that began up to `age_max` ago serves too.
+pub(super) async fn serving_within(shared: &Shared, age_max: Duration) -> Vec<Door> {
     let asked = Instant::now();
     let doors = shared.backend.all_doors().await;
-    let mut last = shared.look.0.lock().await;
+    let mut last = shared.look.looked.lock().await;
     if let Some(look) = &*last
-        && look.began >= asked
+        && asked.saturating_duration_since(look.began) <= age_max
         && look.tried == doors
     {
         return look.answered.clone();
@@ -134,6 +150,7 @@ pub(super) async fn serving(shared: &Shared) -> Vec<Door> {
     let tried = doors.clone();
     let answered: Vec<Door> =
         doors.into_iter().filter(|_| answers.next().unwrap_or_default()).collect();
+    shared.look.last.lock().clone_from(&answered);
     *last = Some(Looked { began, tried, answered: answered.clone() });
     answered
 }
@@ -151,6 +168,7 @@ pub(super) async fn run(shared: Arc<Shared>) {
     let mut master: Option<SocketAddr> = None;
     loop {
         doors = backend.doors_other_than(&doors).await;
+        shared.look.last.lock().clone_from(&doors);
         let Some(first) = doors.first().map(|door| door.address) else { continue };
         if let Some(before) = master.replace(first)
             && before != first

@@ -11,7 +11,6 @@
 //! ```
 
 use std::io;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -345,7 +344,6 @@ impl Driver {
         let (gathers, mut size) = (self.batch.gathers(), 0usize);
         let CommandBatch { drafts, requests, verbatim, slots, .. } =
             std::mem::take(&mut self.batch);
-        let backend = Arc::clone(&self.connection.shared.backend);
         let mut counts = self.publish_all(drafts).await;
         let (mut replies, mut of_redis) = (Vec::new().into_iter(), Vec::new().into_iter());
         if !requests.is_empty() {
@@ -353,7 +351,7 @@ impl Driver {
             let pass = self.connection.pass().await;
             match self.connection.redis(pass.as_ref()) {
                 Some(redis) => of_redis = Box::pin(redis.execute(&verbatim)).await.into_iter(),
-                None => replies = backend.execute(requests).await.into_iter(),
+                None => replies = self.connection.execute(requests).await.into_iter(),
             }
             self.note_time(began.elapsed(), more);
         }

@@ -26,6 +26,7 @@ mod pause;
 mod registry;
 mod reply;
 mod server;
+mod slots;
 mod slow_log;
 mod stats;
 mod telling;

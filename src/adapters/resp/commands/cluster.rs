@@ -1,6 +1,6 @@
 //! CLUSTER, ASKING, READONLY, READWRITE: all nodes as one Redis Cluster, if `resp.cluster` says so.
 //!
-//! Owns how the slots are spread, and the replies. Moves no data: every node has all keys and takes any command, so that no
+//! Owns the replies; `slots.rs` spreads the slots. Moves no data: every node has all keys and takes any command, so that no
 //! client is ever sent to another node (MOVED, ASK). Invariant: the slots are spread evenly and in order over the nodes that serve,
 //! alike on every node. Source: Redis 7.0.15, recorded.
 
@@ -13,6 +13,7 @@ use super::super::admit::parse;
 use super::super::config::Config;
 use super::super::connection::Connection;
 use super::super::discovery::serving;
+use super::super::slots::{SLOTS, range, slot};
 use super::sentinel::long_id;
 use super::{Row, help, word};
 use crate::command::arguments::parse_integer;
@@ -47,8 +48,6 @@ pub(super) const ROWS: &[Row] = &[
     Row::now("cluster|help", 0, cluster_help),
 ];
 
-const SLOTS: usize = 16_384;
-
 /// The mode that the server says it is in.
 pub(super) const fn mode(config: &Config) -> &'static str {
     if config.cluster { "cluster" } else { "standalone" }
@@ -81,9 +80,10 @@ fn fine(connection: &mut Connection, _: &[Bytes]) {
 /// The doors with the first and the last slot of each.
 fn spread(doors: &[Door]) -> impl Iterator<Item = (usize, usize, &Door)> {
     let count = doors.len().min(SLOTS);
-    let first = move |place: usize| SLOTS.saturating_mul(place).checked_div(count).unwrap_or(0);
-    let ends = move |place: usize| first(place.saturating_add(1)).saturating_sub(1);
-    doors.iter().take(count).enumerate().map(move |(place, door)| (first(place), ends(place), door))
+    doors.iter().take(count).enumerate().map(move |(place, door)| {
+        let slots = range(place, count);
+        (slots.start, slots.end.saturating_sub(1), door)
+    })
 }
 
 fn integer(reply: &mut Encoder<'_>, number: usize) {
@@ -192,25 +192,6 @@ fn key_slot(connection: &mut Connection, words: &[Bytes]) {
     integer(&mut connection.reply(), slot(word(words, 2)).into());
 }
 
-/// The slot of a key: that of what stands between its first braces, if anything does.
-fn slot(key: &[u8]) -> u16 {
-    let tag = key.iter().position(|byte| *byte == b'{').and_then(|open| {
-        let rest = key.get(open.saturating_add(1)..)?;
-        let close = rest.iter().position(|byte| *byte == b'}').filter(|close| *close > 0)?;
-        rest.get(..close)
-    });
-    crc16(tag.unwrap_or(key)) % 16_384
-}
-
-/// CRC-16/XMODEM, as the specification of Redis Cluster names it.
-fn crc16(bytes: &[u8]) -> u16 {
-    bytes.iter().fold(0, |crc, byte| {
-        (0..8).fold(crc ^ (u16::from(*byte) << 8), |crc, _| {
-            if crc & 0x8000 == 0 { crc << 1 } else { (crc << 1) ^ 0x1021 }
-        })
-    })
-}
-
 /// ```text
 /// CLUSTER COUNTKEYSINSLOT slot
 /// CLUSTER GETKEYSINSLOT slot count
@@ -297,6 +278,7 @@ fn cluster_help(connection: &mut Connection, _: &[Bytes]) {
 
 #[cfg(test)]
 mod tests {
+    use super::super::super::slots::crc16;
     use super::*;
     use crate::ids::NodeId;
 

@@ -11,6 +11,7 @@ use bytes::Bytes;
 
 use super::super::connection::Connection;
 use super::super::server::REDIS_VERSION;
+use super::super::slots::Share;
 use super::cluster::mode;
 use super::{Row, is};
 use crate::keyspace::Size;
@@ -200,11 +201,13 @@ fn cpu(_: &Connection, fields: &mut Fields) {
     }
 }
 
-/// The databases that have keys, as this node knows them.
+/// The databases that have keys, as this node knows them. With `resp.cluster`, each node tells an equal part: to count by slots would
+/// take too long here.
 fn keyspace(connection: &Connection, fields: &mut Fields) {
-    let sizes = connection.shared.backend.sizes();
-    for (number, size) in sizes.iter().enumerate().filter(|(_, size)| size.keys > 0) {
-        let Size { keys, expiring } = size;
+    let (sizes, share) = (connection.shared.backend.sizes(), Share::last(&connection.shared));
+    let part = |Size { keys, expiring }| (share.part(keys as u64), share.part(expiring as u64));
+    let parts = sizes.into_iter().map(part).enumerate();
+    for (number, (keys, expiring)) in parts.filter(|(_, (keys, _))| *keys > 0) {
         fields.add(&format!("db{number}"), format_args!("keys={keys},expires={expiring}"));
     }
 }

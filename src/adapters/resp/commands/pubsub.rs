@@ -7,6 +7,7 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use super::super::connection::Connection;
+use super::super::slots::Share;
 use super::{MANY, Row, Run, SUBSCRIBER, help, word};
 use crate::pubsub::Kind;
 
@@ -159,7 +160,11 @@ fn channels<'a>(
                 "ERR unknown subcommand or wrong number of arguments for '{sub}'. Try PUBSUB HELP."
             ));
         }
-        let found = connection.shared.backend.channels(kind, words.get(2).cloned()).await;
+        let mut found = connection.shared.backend.channels(kind, words.get(2).cloned()).await;
+        if kind == Kind::Sharded {
+            let share = Share::now(&connection.shared).await;
+            found.retain(|name| share.has(name));
+        }
         let size = found.iter().map(Bytes::len).fold(0, usize::saturating_add) as u64;
         let limit = connection.shared.config.output_max;
         if size > limit.as_u64() {
@@ -184,9 +189,11 @@ fn counts<'a>(connection: &'a mut Connection, kind: Kind, words: &'a [Bytes]) ->
             let backend = &connection.shared.backend;
             counts.extend(backend.subscriber_counts(kind, some.to_vec()).await);
         }
+        // Clients of a Redis Cluster add up what all nodes reply.
+        let share = Share::now(&connection.shared).await;
         connection.reply().array(asked.len().saturating_mul(2));
         for (at, name) in asked.iter().enumerate() {
-            let count = counts.get(at).copied().unwrap_or_default();
+            let count = counts.get(at).copied().filter(|_| share.has(name)).unwrap_or_default();
             let mut reply = connection.reply();
             reply.bulk(name);
             reply.integer(i64::try_from(count).unwrap_or(i64::MAX));
@@ -197,6 +204,7 @@ fn counts<'a>(connection: &'a mut Connection, kind: Kind, words: &'a [Bytes]) ->
 
 async fn patterns(connection: &mut Connection) {
     let count = connection.shared.backend.pattern_count().await;
+    let count = Share::now(&connection.shared).await.part(count);
     connection.reply().integer(i64::try_from(count).unwrap_or(i64::MAX));
 }
 

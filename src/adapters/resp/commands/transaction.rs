@@ -104,7 +104,7 @@ async fn exec(connection: &mut Connection) {
             Err(reply) => return connection.out.add_bytes(reply),
         }
     } else if let Some(request) = request {
-        let answer = connection.shared.backend.execute(vec![request]).await.pop();
+        let answer = connection.execute(vec![request]).await.pop();
         match answer.unwrap_or(Err(node::Error::Stopped)) {
             Ok(Reply::Array(items)) => replies = items.into_iter(),
             // A watched key has changed, or the transaction was refused whole.

@@ -289,3 +289,52 @@ async fn cluster_replies_have_the_shape_of_redis() {
     assert!(info.contains("redis_mode:cluster\r\n") && info.contains("cluster_enabled:1\r\n"));
     assert!(client.next_text().await.contains("'mode' 'cluster' 'role' 'master'"));
 }
+
+#[tokio::test]
+async fn the_replies_of_all_masters_add_up_to_each_key_and_subscriber_once() {
+    let mut doors = Vec::new();
+    for _ in 0..3 {
+        doors.push(Door::open_with(|config| config.cluster = true).await);
+    }
+    // The slots of these keys are 3300, 7365, 15495 and, twice, 12182.
+    let shares = [vec!["b"], vec!["c"], vec!["a", "foo", "{foo}x"]];
+    for (place, (door, keys)) in doors.iter().zip(shares).enumerate() {
+        let member = |(at, door): (usize, &Door)| Serving {
+            is_own: at == place,
+            ..serving(at as u64, door.server.address())
+        };
+        let mut fleet: Vec<_> = doors.iter().enumerate().map(member).collect();
+        // CLUSTER SLOTS gives no slot to a node that does not answer.
+        fleet.insert(1, serving(9, silent(1)));
+        door.set_fleet(&fleet);
+        until("the fleet is known", || *door.node.discovery.heard.lock() == fleet).await;
+        let (mut client, mut listener) = (door.connect().await, door.connect().await);
+        client.check("MSET a 1 b 1 c 1 foo 1 {foo}x 1", &["+OK"]).await;
+        let size = format!(":{}", keys.len());
+        client.check("DBSIZE", &[&size]).await;
+        client.check("DBSIZE\nSET b2{b} 1\nDEL b2{b}", &[&size, "+OK", ":1"]).await;
+        for request in ["KEYS *", "SCAN 0 COUNT 100"] {
+            client.request(request).await;
+            let reply = client.next_text().await;
+            let mut found: Vec<_> =
+                reply.split('\'').skip(1).step_by(2).filter(|it| *it != "0").collect();
+            found.sort_unstable();
+            assert_eq!(found, keys, "{request}");
+        }
+        let [b, c, a] = [0, 1, 2].map(|owner| u8::from(owner == place));
+        let all = format!("[{size} [{}] '1']", if c == 1 { "'c'" } else { "" });
+        let replies = ["+OK", "+QUEUED", "+QUEUED", "+QUEUED", &all];
+        client.check("MULTI\nDBSIZE\nKEYS c\nGET c\nEXEC", &replies).await;
+        let info = format!("'# Keyspace\r\ndb0:keys={},expires=0\r\n'", [2, 2, 1][place]);
+        client.check("INFO keyspace", &[&info]).await;
+
+        listener.request("SUBSCRIBE a\nSSUBSCRIBE c\nPSUBSCRIBE p*").await;
+        for _ in 0..3 {
+            listener.next_text().await;
+        }
+        client.check("PUBSUB NUMSUB a", &[&format!("['a' :{a}]")]).await;
+        client.check("PUBSUB SHARDNUMSUB c", &[&format!("['c' :{c}]")]).await;
+        client.check("PUBSUB SHARDCHANNELS", &[if c == 1 { "['c']" } else { "[]" }]).await;
+        client.check("PUBSUB NUMPAT", &[&format!(":{b}")]).await;
+    }
+}

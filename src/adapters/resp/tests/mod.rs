@@ -219,6 +219,10 @@ impl Backend for FakeNode {
         self.keyspace.lock().sizes()
     }
 
+    fn snapshot(&self) -> crate::keyspace::Snapshot {
+        self.keyspace.lock().snapshot()
+    }
+
     fn facts(&self) -> Facts {
         Facts { node_id: "00000000000a1".to_owned(), voters: 1, applied: 5, ..Facts::default() }
     }
