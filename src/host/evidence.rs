@@ -9,7 +9,7 @@ use crate::ids::{FormationId, NodeId};
 pub enum Evidence {
     /// It lives on this host; it may be stopped, or cut off.
     Alive,
-    /// It lived on this host and has ended for certain.
+    /// It lived on this host and has ended for certain. A node with data on disk may have started again on another host since.
     Dead {
         /// Whether it keeps its data on disk, so that it may come back with it.
         is_durable: bool,

@@ -5,7 +5,7 @@
 //! ```
 //!
 //! Owns their making, judging and clearing away. Invariants: a file is written and locked under another name before it is
-//! renamed; one of another boot, or of another machine on a shared disk, proves nothing.
+//! renamed; an empty one, one of another boot, or one of another machine on a shared disk proves nothing.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};
@@ -64,6 +64,19 @@ impl LockFile {
 
     pub(super) fn evidence(&self, node: NodeId) -> Evidence {
         judge(&path_of(&self.folder, node), &self.boot)
+    }
+
+    /// Empties the file. Removing it could hit the file of a process that has just started.
+    pub(super) fn void(&self, node: NodeId) -> Result<(), Error> {
+        let file = match OpenOptions::new().write(true).open(path_of(&self.folder, node)) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
+            opened => opened.map_err(self.failed())?,
+        };
+        match file.try_lock_shared() {
+            Ok(()) => file.set_len(0).map_err(self.failed()),
+            Err(TryLockError::WouldBlock) => Ok(()),
+            Err(TryLockError::Error(error)) => Err(self.failed()(error)),
+        }
     }
 
     pub(super) fn watch(&self) -> Watch {

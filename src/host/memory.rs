@@ -15,13 +15,15 @@ use crate::ids::{FormationId, NodeId};
 struct Process {
     is_durable: bool,
     is_alive: bool,
-    /// How many times the node was held; an earlier hold has no say.
+    /// The number of its hold on this host; an earlier hold has no say.
     start: u64,
 }
 
 #[derive(Debug, Default)]
 struct Inner {
     processes: BTreeMap<NodeId, Process>,
+    /// How many holds were taken.
+    starts: u64,
     /// By the formation that they are over.
     claims: BTreeMap<FormationId, Claim>,
 }
@@ -45,7 +47,8 @@ impl MemoryHost {
         if before.is_some_and(|process| process.is_alive) {
             return Err(Error::Held { node });
         }
-        let start = before.map_or(1, |process| process.start.saturating_add(1));
+        let start = inner.starts.saturating_add(1);
+        inner.starts = start;
         inner.processes.insert(node, Process { is_durable, is_alive: true, start });
         Ok(Held { host: self.clone(), node, start })
     }
@@ -69,6 +72,10 @@ impl Held {
             Some(process) if process.is_alive => Evidence::Alive,
             Some(process) => Evidence::Dead { is_durable: process.is_durable },
         }
+    }
+
+    pub(super) fn void(&self, node: NodeId) {
+        self.host.0.lock().processes.retain(|id, process| *id != node || process.is_alive);
     }
 
     pub(super) fn is_in_memory(&self, node: NodeId) -> bool {

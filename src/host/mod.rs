@@ -102,6 +102,19 @@ impl Host {
         }
     }
 
+    /// Makes the lock of a dead process of `node` prove nothing from now on, for all processes of this host: the node runs
+    /// elsewhere. A lock that is held stays as it is.
+    pub(crate) fn void(&self, node: NodeId) -> Result<(), Error> {
+        match &*self.0 {
+            Hold::File(file) => file.void(node),
+            Hold::Memory(held) => {
+                held.void(node);
+                Ok(())
+            }
+            Hold::Nothing => Ok(()),
+        }
+    }
+
     /// Watches the processes of this host, so that nobody has to look again and again.
     #[must_use]
     pub fn watch(&self) -> Watch {

@@ -260,3 +260,20 @@ fn a_folder_that_others_can_change_is_refused() {
     let _held = Place::Folder(made.clone()).hold(node(1), false).unwrap();
     assert_eq!(fs::metadata(made).unwrap().permissions().mode() & 0o777, 0o700);
 }
+
+#[test]
+fn a_void_lock_proves_nothing_until_its_node_is_back_and_a_held_one_stays() {
+    let outer = tempfile::tempdir().unwrap();
+    for place in [Place::Folder(outer.path().join("locks")), Place::Memory(MemoryHost::default())] {
+        let (own, other) = (NodeId::from_random(1), NodeId::from_random(2));
+        let host = place.hold(own, true).unwrap();
+        for _ in 0..2 {
+            let held = place.hold(other, true).unwrap();
+            host.void(other).unwrap();
+            held.release(false);
+            assert_eq!(host.evidence(other), Evidence::Dead { is_durable: true });
+            host.void(other).unwrap();
+            assert_eq!(host.evidence(other), Evidence::Unknown);
+        }
+    }
+}

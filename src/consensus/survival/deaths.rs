@@ -1,8 +1,8 @@
 //! Ends the sessions of processes that are proven dead, at once and not after `session_timeout`, and succeeds a leader that is.
 //!
 //! Owns the look at the locks of this host, and telling this node and the leader, who may run on another. Invariant: what is told is a
-//! session whose process has surely ended; the lock is taken before a session is opened, so that a new start of the same
-//! node is never meant.
+//! session whose process has surely ended. A node in memory has one process in its life. A node with a data folder may start
+//! again on another host, so its lock counts only for a session that was open while the lock was seen held.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,14 +14,16 @@ use openraft::raft::TransferLeaderRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
+use super::moved;
 use super::shared::Survival;
 use super::silence::LOOK;
-use crate::command::Action;
+use crate::command::{Action, Level};
 use crate::consensus::replica::raft::Vote;
 use crate::consensus::replica::state::SessionPeers;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::{self, Evidence};
 use crate::ids::{NodeId, SessionId};
+use crate::keyspace::Keyspace;
 use crate::time::beat;
 
 /// After how long a death is told again to the same leader.
@@ -43,6 +45,13 @@ const RENEW: Duration = Duration::from_secs(3600);
 pub(crate) async fn take(shared: &Survival, session: SessionId, is_durable: bool) -> Answer {
     if !shared.is_leader() {
         return Answer::NotLeader { leader: shared.leader() };
+    }
+    // Release 0.2.0 takes any old lock file for a proof.
+    let is_doubtful = is_durable && shared.state.with(Keyspace::level) < Level::V0_3;
+    if let Some(node) = shared.state.node_of(session).filter(|_| is_doubtful)
+        && moved::answers(shared, node).await
+    {
+        return Answer::Refused { reason: format!("node {node} answers") };
     }
     end(shared, session, is_durable).await;
     Answer::Done
@@ -88,11 +97,16 @@ impl Pace {
 
 /// Looks at the locks. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
+    tokio::join!(end_sessions(Arc::clone(&shared)), moved::run(&shared));
+}
+
+async fn end_sessions(shared: Arc<Survival>) {
     let (locks, sessions) = (shared.links.host.watch(), shared.state.sessions());
     let mut pace = Pace { locks, sessions, alert: Instant::now() };
     let mut is_anybody_dead = false;
     let mut told: BTreeMap<SessionId, (NodeId, Instant)> = BTreeMap::new();
     let mut tried = None;
+    let mut seen_alive = BTreeSet::new();
     let mut renewed = Instant::now();
     loop {
         pace.next(is_anybody_dead).await;
@@ -102,7 +116,7 @@ pub(crate) async fn run(shared: Arc<Survival>) {
         }
         let open = shared.state.sessions().borrow().clone();
         told.retain(|session, (_, at)| open.contains_key(session) && at.elapsed() < AGAIN);
-        let dead = look(&shared, &open);
+        let dead = look(&shared, &open, &mut seen_alive);
         is_anybody_dead = !dead.is_empty();
         shared.dead.send_if_modified(|known| {
             let now: BTreeSet<NodeId> = dead.iter().map(|(_, node, _)| *node).collect();
@@ -134,12 +148,24 @@ pub(crate) async fn run(shared: Arc<Survival>) {
     }
 }
 
-/// The sessions of other nodes whose processes have ended, and whether the nodes keep their state.
-fn look(shared: &Survival, open: &SessionPeers) -> Vec<(SessionId, NodeId, bool)> {
+/// The sessions of other nodes whose processes have ended, and whether the nodes keep their state. `seen_alive` has the sessions that
+/// were open while their node held its lock here: that holder was their process, or a later one.
+fn look(
+    shared: &Survival,
+    open: &SessionPeers,
+    seen_alive: &mut BTreeSet<SessionId>,
+) -> Vec<(SessionId, NodeId, bool)> {
+    seen_alive.retain(|session| open.contains_key(session));
     let mut dead = Vec::new();
     for (session, peer) in open.iter().filter(|(_, peer)| peer.node != shared.node) {
-        if let Evidence::Dead { is_durable } = shared.links.host.evidence(peer.node) {
-            dead.push((*session, peer.node, is_durable));
+        match shared.links.host.evidence(peer.node) {
+            Evidence::Alive => {
+                seen_alive.insert(*session);
+            }
+            Evidence::Dead { is_durable } if !is_durable || seen_alive.contains(session) => {
+                dead.push((*session, peer.node, is_durable));
+            }
+            Evidence::Dead { .. } | Evidence::Unknown => {}
         }
     }
     dead

@@ -7,6 +7,7 @@ pub(super) mod deaths;
 pub(super) mod first_promise;
 pub(super) mod formation;
 pub(super) mod loss;
+pub(super) mod moved;
 pub(super) mod other_formations;
 pub(super) mod rebase;
 pub(super) mod recovery;

@@ -7,6 +7,7 @@ mod features;
 mod golden;
 mod intake;
 mod lease;
+mod moved;
 mod observers;
 mod outbox;
 mod read_index;

@@ -1,0 +1,53 @@
+//! Nodes that have moved to another host with their data, and have left a lock file behind on this one.
+//!
+//! Owns finding them. Ends no session; `deaths` does. Invariant: a lock is made void only when its node has answered after the
+//! lock was found free.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::shared::Survival;
+use crate::consensus::replica::wire::{Answer, Call};
+use crate::host::Evidence;
+use crate::ids::NodeId;
+use crate::time::beat;
+
+/// How often the nodes are asked whose locks are free.
+const LOOK: Duration = Duration::from_millis(500);
+/// How long a node may take to answer.
+const ANSWER_MAX: Duration = Duration::from_millis(300);
+
+/// Makes the locks of moved nodes void, so that nobody on this host takes them for dead. Runs until the node is dropped.
+pub(super) async fn run(shared: &Survival) {
+    let mut has_warned = false;
+    loop {
+        beat::next(LOOK).await;
+        let mut nodes: BTreeSet<NodeId> = shared.voters().into_iter().collect();
+        nodes.extend(shared.state.sessions().borrow().values().map(|peer| peer.node));
+        nodes.extend(shared.upstream.known());
+        let host = &shared.links.host;
+        nodes.retain(|node| host.evidence(*node) == Evidence::Dead { is_durable: true });
+        let ask = async |node: NodeId| answers(shared, node).await.then_some(node);
+        for node in join_all(nodes.into_iter().map(ask)).await.into_iter().flatten() {
+            match host.void(node) {
+                Ok(()) => tracing::info!(%node, "a node that ended on this host runs again"),
+                Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                    tracing::warn!(%error, %node, "the node runs on another host: remove its lock file here");
+                }
+                Err(_) => {}
+            }
+        }
+    }
+}
+
+/// Tells whether a process of `node` answers now.
+pub(super) async fn answers(shared: &Survival, node: NodeId) -> bool {
+    let Some(placement) = shared.placement_of(node) else {
+        return false;
+    };
+    let peer = shared.links.peer(node, &placement);
+    let answer = shared.links.call(&peer, &Call::Survey, ANSWER_MAX).await;
+    matches!(answer, Ok(Answer::Surveyed { .. }))
+}
