@@ -4,6 +4,7 @@
 
 mod append;
 mod features;
+mod frozen;
 mod golden;
 mod intake;
 mod lease;
