@@ -3,20 +3,21 @@
 //! Owns what of a state goes into a new cluster: the keys, and nothing that lives with a process. The layout of the file is
 //! the one of every snapshot file; see `storage`. Invariant: a backup has every write that was acknowledged before it was asked for.
 
+use std::collections::BTreeMap;
 use std::io::{BufRead, Read};
 use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use openraft::vote::RaftLeaderId;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::codec;
-use crate::command::{self, Action, Entry};
+use crate::command::{self, Action, Entry, Level};
 use crate::consensus::Consensus;
 use crate::consensus::error::Error;
-use crate::consensus::replica::raft::{LogId, SnapshotMeta, Types};
-use crate::consensus::replica::recorder::Recorder;
+use crate::consensus::replica::raft::SnapshotMeta;
+use crate::consensus::replica::recorder::{Reach, Recorder};
+use crate::consensus::survival::inherit::foreign_id;
 use crate::consensus::survival::rebase::Basis;
 use crate::ids::{FormationId, NodeId};
 use crate::keyspace::{self, Keyspace, Limits, Restore, Snapshot};
@@ -88,15 +89,13 @@ impl Backup {
         if foreign.fill_buf().is_ok_and(rdb::is_file) {
             return Self::read_redis(path, foreign, limits);
         }
-        Self::replay(path, limits, &mut std::iter::empty())
+        let mut backup = Self::read_with_sessions(path, limits)?;
+        backup.keyspace.end_all_sessions();
+        Ok(backup)
     }
 
-    /// Reads a backup, and applies the entries that came after it.
-    pub(crate) fn replay(
-        path: &Path,
-        limits: Limits,
-        entries: &mut dyn Iterator<Item = (u64, Entry)>,
-    ) -> Result<Self, BackupError> {
+    /// Reads a backup as it was taken.
+    pub(crate) fn read_with_sessions(path: &Path, limits: Limits) -> Result<Self, BackupError> {
         let place = || path.display().to_string();
         let mut pieces = BackupFile::open(path)?;
         let head = pieces.next().transpose()?.unwrap_or_default();
@@ -107,14 +106,26 @@ impl Backup {
         for chunk in pieces {
             restore.feed(&chunk?).map_err(content)?;
         }
-        let mut keyspace = restore.finish().map_err(content)?;
-        let mut last = meta.last_log_id.map_or(0, |id| id.index());
-        for (index, entry) in entries {
-            keyspace.apply(index, &entry);
-            last = index;
-        }
-        keyspace.end_all_sessions();
-        Ok(Self { index: last, keyspace })
+        let keyspace = restore.finish().map_err(content)?;
+        Ok(Self { index: meta.last_log_id.map_or(0, |id| id.index()), keyspace })
+    }
+
+    /// Applies an entry that came after it.
+    pub(crate) fn apply(&mut self, index: u64, entry: &Entry) {
+        self.keyspace.apply(index, entry);
+        self.index = index;
+    }
+
+    pub(crate) const fn index(&self) -> u64 {
+        self.index
+    }
+
+    pub(crate) const fn level(&self) -> Level {
+        self.keyspace.level()
+    }
+
+    pub(crate) fn into_parts(self) -> (u64, Keyspace) {
+        (self.index, self.keyspace)
     }
 
     /// Gives the bytes of its file, piece by piece.
@@ -209,15 +220,15 @@ impl Consensus {
             return Ok(None);
         }
         self.shared.finish().await?;
-        Ok(Some(self.pieces(|_| {})))
+        Ok(Some(self.pieces(|_, _| {})))
     }
 
-    /// Encodes the state of this node as it is, in the same form. `meanwhile` is called with the applied index, while no entry can
-    /// be applied.
-    pub(crate) fn pieces(&self, meanwhile: impl FnOnce(u64)) -> mpsc::Receiver<Bytes> {
+    /// Encodes the state of this node as it is, in the same form. `meanwhile` is called with the applied index and the feature
+    /// level, while no entry can be applied.
+    pub(crate) fn pieces(&self, meanwhile: impl FnOnce(u64, Level)) -> mpsc::Receiver<Bytes> {
         let state = &self.shared.state;
         let snapshot = state.with(|keyspace| {
-            meanwhile(state.applied_index());
+            meanwhile(state.applied_index(), keyspace.level());
             keyspace.snapshot()
         });
         // In this order, so that the position is not behind what is in the snapshot.
@@ -232,6 +243,24 @@ impl Consensus {
     /// Has `recorder` told of each change of the state from now on. The first one stays.
     pub(crate) fn record_by(&self, recorder: Arc<dyn Recorder>) {
         self.shared.state.recorder.get_or_init(|| recorder);
+    }
+
+    /// The formation whose entries this node applies.
+    pub(crate) fn formations(&self) -> watch::Receiver<FormationId> {
+        self.shared.links.formations()
+    }
+
+    /// How far the state of this node reaches, without what is only in its log.
+    pub(crate) fn reach(&self) -> Reach {
+        let (epoch, applied) =
+            (self.shared.links.formation().epoch, self.shared.state.applied_index());
+        Reach { epoch, applied, unapplied: BTreeMap::new() }
+    }
+
+    /// The lock of this node, for tests that kill it within their own process.
+    #[cfg(test)]
+    pub(crate) fn host(&self) -> crate::host::Host {
+        self.shared.links.host.clone()
     }
 
     /// Tells whether this node votes, by what it has applied.
@@ -254,18 +283,12 @@ impl Consensus {
         if index <= 1 {
             shared.features.found();
         }
-        let last = foreign_id(shared.node, index);
         let formation = FormationId::first(shared.draw());
-        shared.rebase(Basis::Given { last, keyspace: Box::new(keyspace) }, formation).await?;
+        shared.rebase(Basis::given(shared.node, index, keyspace), formation).await?;
         shared.tell_terms();
         tracing::info!(%formation, index, "formed a cluster with the state of a backup");
         Ok(())
     }
-}
-
-/// The id of an entry that no leader of this cluster has written.
-fn foreign_id(node: NodeId, index: u64) -> LogId {
-    LogId::new(<Types as openraft::RaftTypeConfig>::LeaderId::new(0, node).to_committed(), index)
 }
 
 /// Makes the bytes of a backup on a thread of its own.

@@ -49,7 +49,7 @@ use self::replica::cluster_time::ClusterTime;
 use self::replica::engine::Engines;
 use self::replica::lease::Lease;
 use self::replica::links::Links;
-pub(crate) use self::replica::recorder::Recorder;
+pub(crate) use self::replica::recorder::{Inherited, Reach, Recorder};
 use self::replica::restart::{PROMISE_MAX, VoteGate};
 use self::replica::settings::Followed;
 pub(crate) use self::replica::settings::{Own, as_compared};

@@ -166,6 +166,14 @@ pub(super) fn is_held(folder: &Path, node: NodeId) -> io::Result<bool> {
     }
 }
 
+/// Tells whether the file of `node` is there and does not name this boot. A power cut may have left it empty.
+pub(super) fn is_of_earlier_boot(folder: &Path, node: NodeId) -> bool {
+    let (Ok(file), Ok(boot)) = (File::open(path_of(folder, node)), boot()) else {
+        return false;
+    };
+    !read(&file).unwrap_or_default().is_of(&boot)
+}
+
 fn path_of(folder: &Path, node: NodeId) -> PathBuf {
     folder.join(format!("{node}.{ENDING}"))
 }

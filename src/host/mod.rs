@@ -83,6 +83,14 @@ impl Place {
             Self::Nowhere => Ok(false),
         }
     }
+
+    /// Tells whether `node` has left a lock file before the machine was last started. Cost: opens one file.
+    pub(crate) fn is_of_earlier_boot(&self, node: NodeId) -> bool {
+        match self {
+            Self::Folder(folder) => files::is_of_earlier_boot(folder, node),
+            Self::Memory(_) | Self::Nowhere => false,
+        }
+    }
 }
 
 impl Host {

@@ -2,7 +2,8 @@
 //!
 //! Owns the error of the room. Invariant: an error tells whether somebody must change something before another try can succeed.
 
-use std::path::PathBuf;
+use std::fmt::Display;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use crate::{host, ids, node, transport};
@@ -55,9 +56,27 @@ pub enum Error {
         /// For how long this process has tried.
         waited: Duration,
     },
+    /// A saved state or a journal is damaged, or a later release has written it. All files are left in place. Start the release that
+    /// wrote it, or move the file away.
+    #[error(
+        "cannot load {}: {cause}. If a later release wrote the file, start that release. To go on without the writes in it, move the file away",
+        file.display()
+    )]
+    Unreadable {
+        /// The file.
+        file: PathBuf,
+        /// What is wrong with it.
+        cause: String,
+    },
 }
 
 impl Error {
+    pub(super) fn unreadable(file: &Path, cause: &dyn Display) -> Self {
+        let (cause, place) = (cause.to_string(), format!("{}: ", file.display()));
+        let cause = cause.strip_prefix(&place).unwrap_or(&cause).to_owned();
+        Self::Unreadable { file: file.to_owned(), cause }
+    }
+
     /// Tells whether somebody must change a name, a key or a folder before another try can succeed.
     #[must_use]
     pub const fn is_configuration(&self) -> bool {
@@ -66,6 +85,7 @@ impl Error {
             | Self::Folder(_)
             | Self::Foreign { .. }
             | Self::Key { .. }
+            | Self::Unreadable { .. }
             | Self::Secret(_) => true,
             Self::Node(error) => error.is_configuration(),
             Self::Random(_) | Self::Stopped(_) | Self::Late { .. } => false,

@@ -1,11 +1,13 @@
-//! The files of journals, and the way from them back to a state.
+//! The files of journals.
 //!
-//! Owns their names and their form. Does not decide who writes one. Invariant: a journal counts only when its base is there, and
-//! only up to its first entry that is not whole.
+//! Owns their names and their form. Does not decide who writes one, and `replay.rs` reads them. Invariants: a journal counts only when
+//! its base is there; a file that release 0.2.0 cannot read has a name that it ignores.
 //!
 //! ```text
-//! <node id>.<generation>.base      a backup
-//! <node id>.<generation>.entries   a snapshot file without an end. Head: the index of the base. Each chunk: index and entry
+//! feature level 2        from level 3 on
+//! <node id>.<n>.base     <node id>.<n>.snapshot   a backup
+//! <node id>.<n>.entries  <node id>.<n>.log        a snapshot file without an end. Head: the index of the base. Each chunk: index and entry
+//! <node id>.<n>.epoch.<e>                         empty. The journal has reached epoch e. Release 0.2.0 writes none
 //! ```
 
 use std::collections::BTreeSet;
@@ -13,36 +15,59 @@ use std::fs::{self, File};
 use std::io::{self, Write};
 use std::time::Duration;
 
+use super::fence::allow;
 use super::place::MeetingPlace;
 use super::saved::{SIZE_MAX, create_private, too_large};
 use crate::codec;
-use crate::command::Entry;
-use crate::consensus::Backup;
+use crate::command::{Entry, Level};
 use crate::ids::NodeId;
-use crate::keyspace::Limits;
-use crate::storage::{BackupFile, Encoder};
+use crate::storage::Encoder;
 
 /// Names one journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct JournalName {
     pub(super) node: NodeId,
     pub(super) generation: u64,
+    /// Whether its files have the names that release 0.2.0 ignores.
+    pub(super) is_fenced: bool,
 }
 
 impl JournalName {
+    pub(super) fn new(node: NodeId, generation: u64, level: Level) -> Self {
+        Self { node, generation, is_fenced: level >= Level::V0_3 }
+    }
+
     pub(super) fn base(self) -> String {
-        format!("{}.{}.base", self.node, self.generation)
+        self.file(if self.is_fenced { "snapshot" } else { "base" })
     }
 
     pub(super) fn entries(self) -> String {
-        format!("{}.{}.entries", self.node, self.generation)
+        self.file(if self.is_fenced { "log" } else { "entries" })
+    }
+
+    fn epoch(self, epoch: u64) -> String {
+        self.file(&format!("epoch.{epoch}"))
+    }
+
+    fn file(self, ending: &str) -> String {
+        format!("{}.{}.{ending}", self.node, self.generation)
+    }
+
+    /// Tells whether both name one journal, before or after it was fenced.
+    pub(super) fn is(self, other: Self) -> bool {
+        (self.node, self.generation) == (other.node, other.generation)
     }
 
     /// The journal to which a file belongs, also an unfinished one.
     fn of_file(file: &str) -> Option<Self> {
         let mut parts = file.split('.');
         let (node, generation) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-        matches!(parts.next()?, "base" | "entries").then_some(Self { node, generation })
+        let is_fenced = match parts.next()? {
+            "base" | "entries" | "epoch" => false,
+            "snapshot" | "log" => true,
+            _ => return None,
+        };
+        Some(Self { node, generation, is_fenced })
     }
 }
 
@@ -53,15 +78,22 @@ pub(super) struct JournalWriter {
     file: File,
     encoder: Encoder,
     bytes: u64,
+    epoch: u64,
 }
 
 impl JournalWriter {
-    /// Begins the entries behind a base that stands at `index`.
-    pub(super) fn create(place: &MeetingPlace, name: JournalName, index: u64) -> io::Result<Self> {
+    /// Begins the entries behind a base that stands at `index` of `epoch`.
+    pub(super) fn create(
+        place: &MeetingPlace,
+        name: JournalName,
+        epoch: u64,
+        index: u64,
+    ) -> io::Result<Self> {
+        create_private(&place.path().join(name.epoch(epoch)))?;
         let mut file = create_private(&place.path().join(name.entries()))?;
         let (encoder, head) = Encoder::begin(&codec::encode(&index));
         file.write_all(&head)?;
-        Ok(Self { name, file, encoder, bytes: 0 })
+        Ok(Self { name, file, encoder, bytes: 0, epoch })
     }
 
     pub(super) const fn name(&self) -> JournalName {
@@ -72,7 +104,17 @@ impl JournalWriter {
         self.bytes
     }
 
-    pub(super) fn append(&mut self, index: u64, entry: &Entry) -> io::Result<()> {
+    /// Appends an entry that was applied in `epoch`.
+    pub(super) fn append(
+        &mut self,
+        place: &MeetingPlace,
+        (epoch, index): (u64, u64),
+        entry: &Entry,
+    ) -> io::Result<()> {
+        if epoch > self.epoch {
+            create_private(&place.path().join(self.name.epoch(epoch)))?;
+            self.epoch = epoch;
+        }
         let piece = self.encoder.chunk(&codec::encode(&(index, entry)));
         self.bytes = self.bytes.saturating_add(piece.len() as u64);
         if self.bytes > (SIZE_MAX * 2_u64).as_u64() {
@@ -81,13 +123,34 @@ impl JournalWriter {
         self.file.write_all(&piece)
     }
 
-    /// Marks both files as fresh. Fails when one is gone.
+    /// Gives the files their names for `level` too, so that the journal is whole under some name at each moment. Gives the name
+    /// before, if it was another.
+    pub(super) fn link(
+        &mut self,
+        place: &MeetingPlace,
+        level: Level,
+    ) -> io::Result<Option<JournalName>> {
+        let (old, new) = (self.name, JournalName::new(self.name.node, self.name.generation, level));
+        if old.is_fenced || !new.is_fenced {
+            return Ok(None);
+        }
+        let path = |name| place.path().join(name);
+        fs::hard_link(path(old.entries()), path(new.entries()))?;
+        // A base that is still being written is renamed when it is whole.
+        allow(fs::hard_link(path(old.base()), path(new.base())), io::ErrorKind::NotFound)?;
+        self.name = new;
+        Ok(Some(old))
+    }
+
+    /// Marks its files as fresh. Fails when one is gone.
     pub(super) fn touch(&self, place: &MeetingPlace) -> io::Result<()> {
-        [self.name.base(), self.name.entries()].iter().try_for_each(|name| {
-            let file = File::options().write(true).open(place.path().join(name))?;
-            let modified = file.metadata()?.modified()?;
-            file.set_modified(modified + modified.elapsed().unwrap_or_default())
-        })
+        [self.name.base(), self.name.entries(), self.name.epoch(self.epoch)].iter().try_for_each(
+            |name| {
+                let file = File::options().write(true).open(place.path().join(name))?;
+                let modified = file.metadata()?.modified()?;
+                file.set_modified(modified + modified.elapsed().unwrap_or_default())
+            },
+        )
     }
 }
 
@@ -117,25 +180,10 @@ impl MeetingPlace {
         }
     }
 
-    /// Gives the state of the journal that reaches furthest and can be read. Blocks.
-    pub(super) fn replay(&self, mut journals: Vec<JournalName>, limits: Limits) -> Option<Backup> {
-        journals.sort_by_cached_key(|name| {
-            let (first, entries) = self.entries(*name)?;
-            Some(entries.last().map_or(first, |(index, _)| index))
-        });
-        journals.into_iter().rev().find_map(|name| {
-            let mut entries = self.entries(name).into_iter().flat_map(|(_, entries)| entries);
-            let base = self.path().join(name.base());
-            let state = Backup::replay(&base, limits, &mut entries);
-            state.map_err(|error| self.set_aside(&base, &error)).ok()
-        })
-    }
-
-    /// The index of a journal's base, and its entries.
-    fn entries(&self, name: JournalName) -> Option<(u64, impl Iterator<Item = (u64, Entry)>)> {
-        let file = BackupFile::open(&self.path().join(name.entries())).ok()?;
-        let mut pieces = file.map_while(Result::ok);
-        let first = codec::decode(&pieces.next()?).ok()?;
-        Some((first, pieces.map_while(|piece| codec::decode(&piece).ok())))
+    /// The last epoch that a journal has reached, if it tells.
+    pub(super) fn epoch_of(&self, name: JournalName) -> Option<u64> {
+        let start = name.file("epoch.");
+        let files = self.names().unwrap_or_default();
+        files.iter().filter_map(|file| file.strip_prefix(&start)?.parse().ok()).max()
     }
 }

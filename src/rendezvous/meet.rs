@@ -2,7 +2,7 @@
 //!
 //! Owns the decision. Invariants: who forms has the turn alone until it is a member for all to see; who joins shares the turn
 //! until it is one, so that nobody can form a second cluster meanwhile; whoever could not join gives its node up before it gives
-//! the turn back; and a saved state is loaded or removed before anybody serves.
+//! the turn back; a saved state is loaded or removed before anybody serves; and a start that cannot read a file removes none.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,9 +13,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 use super::Error;
 use super::journal::Journal;
 use super::place::{MeetingPlace, Members};
+use super::replay::Reader;
 use super::seat::Seat;
 use crate::host::{Place, Share, Turn};
-use crate::keyspace::Limits;
+use crate::keyspace::{Keyspace, Limits};
 use crate::node::status::State;
 use crate::node::{Config, Node, StartError};
 use crate::transport::Secret;
@@ -104,33 +105,38 @@ impl Meeting<'_> {
     async fn form(&self) -> Result<Node, Error> {
         let secret = self.needs_secret.then(|| self.place.secret_or_new()).transpose()?;
         self.save_journals().await?;
-        if let Some(saved) = self.place.saved(self.keep_state)? {
-            match self.form_from(Some(saved.clone()), secret.clone()).await {
-                Err(Error::Node(StartError::Restore(error))) => {
-                    self.place.set_aside(&saved, &error)?;
-                }
-                Err(Error::Stopped(why)) => self.place.set_aside(&saved, &why)?,
-                formed => return formed,
-            }
+        let Some(saved) = self.place.saved(self.keep_state)? else {
+            self.place.remove_journals(|_| true).await;
+            self.place.remove_fence()?;
+            return self.form_from(None, secret).await;
+        };
+        match self.form_from(Some(saved.clone()), secret).await {
+            Err(Error::Node(StartError::Restore(error))) => Err(Error::unreadable(&saved, &error)),
+            formed => formed,
         }
-        self.form_from(None, secret).await
     }
 
-    /// Makes a saved state of the journals of killed processes, unless there is one, and removes them.
+    /// Makes a saved state of the newest journal of killed processes, unless there is one.
     async fn save_journals(&self) -> Result<(), Error> {
         let journals = self.place.young_journals(self.keep_state);
-        if !journals.is_empty() && self.place.saved(self.keep_state)?.is_none() {
-            let place = self.place.clone();
-            let limits = Limits { value_max: self.config.cluster.value_max.as_u64() };
-            let replay = move || place.replay(journals, limits).map(|state| state.pieces());
-            let replayed = tokio::task::spawn_blocking(replay).await;
-            if let Some(pieces) = replayed.map_err(|error| self.place.failed(error.into()))? {
-                let size =
-                    self.place.save(pieces).await.map_err(|error| self.place.failed(error))?;
-                tracing::info!(%size, "the last process did not save the state; beginning with its journal");
-            }
+        if journals.is_empty() || self.place.saved(self.keep_state)?.is_some() {
+            return Ok(());
         }
-        self.place.remove_journals(|_| true).await;
+        let reader = Reader { place: self.place.clone(), locks: self.locks.clone() };
+        let limits = Limits { value_max: self.config.cluster.value_max.as_u64() };
+        let replay = move || {
+            let newest = reader.newest(&journals, 0)?;
+            let state = newest.map(|end| reader.replay(end.name, limits)).transpose();
+            state.map(|state| state.map(|state| (state.level(), state.pieces())))
+        };
+        let replayed = tokio::task::spawn_blocking(replay).await;
+        if let Some((level, pieces)) =
+            replayed.map_err(|error| self.place.failed(error.into()))??
+        {
+            let saved = self.place.save(level, pieces).await;
+            let size = saved.map_err(|error| self.place.failed(error))?;
+            tracing::info!(%size, "the last process did not save the state; beginning with its journal");
+        }
         Ok(())
     }
 
@@ -143,6 +149,8 @@ impl Meeting<'_> {
         let node = self.start(Vec::new(), saved, secret.as_ref()).await?;
         let formed = tokio::select! {
             () = node.ready() => {
+                // Only now: they stay in place if the saved state cannot be loaded.
+                self.place.remove_journals(|_| true).await;
                 let journal = self.journal(&node);
                 if let Some(journal) = &journal {
                     // It takes the place of the saved state.
@@ -246,7 +254,8 @@ impl Meeting<'_> {
     }
 
     fn journal(&self, node: &Node) -> Option<Arc<Journal>> {
-        (!self.keep_state.is_zero()).then(|| Journal::new(self.place.clone(), node))
+        let new = || Journal::new(self.place.clone(), self.locks.clone(), node);
+        (!self.keep_state.is_zero()).then(new)
     }
 
     /// Shows a node that is in the cluster to those who come later, and keeps its journal, for as long as it serves.
@@ -258,16 +267,24 @@ impl Meeting<'_> {
     ) -> Result<(), Error> {
         Seat::take(self.place.clone(), self.locks.clone(), node, secret, self.keep_state)?;
         if let Some(journal) = journal {
-            let (node, locks) = (node.clone(), self.locks.clone());
+            let node = node.clone();
             tokio::spawn(async move {
                 tokio::select! {
                     biased;
                     () = node.ends() => {}
-                    never = journal.keep(&node, &locks) => match never {},
+                    never = journal.keep(&node) => match never {},
                 }
             });
         }
-        self.place.forget_saved()
+        self.place.forget_saved()?;
+        if self.keep_state.is_zero() {
+            return Ok(());
+        }
+        // The marker takes the place of the saved state. Without space for it the node still serves, as it does without a journal.
+        if let Err(error) = self.place.fence(node.consensus().with_state(Keyspace::level)) {
+            tracing::warn!(%error, "cannot keep quorate 0.2.0 from starting here without the state");
+        }
+        Ok(())
     }
 }
 

@@ -9,17 +9,20 @@
 //!   secret               what proves that a process belongs to the cluster, made once
 //!   turn                 alone: who forms a cluster; together: those who join it
 //!   door                 alone: who becomes a member, or leaves; the last to leave has both until the state is saved
-//!   state                what the last process saved for the next one, as a backup
+//!   state                what the last process saved for the next one, as a backup; or the marker of `fence`
+//!   state.damaged/       from feature level 3 on, keeps release 0.2.0 from starting; see `fence`
 //!   <node id>.<n>.*      the journal of a voter, for the case that all processes are killed
 //!   <node id>.lock       held by the process as long as it lives; see `host`
 //!   <node id>.member     the address of a node that is in the cluster; it counts while the lock is held
 //! ```
 
 mod error;
+mod fence;
 mod journal;
 mod journal_files;
 mod meet;
 mod place;
+mod replay;
 mod saved;
 mod seat;
 #[cfg(test)]
@@ -56,7 +59,7 @@ pub const FOLDER_VARIABLE: &str = "QUORATE_RENDEZVOUS";
 ///
 /// # Errors
 /// When the folder cannot be used or belongs to another user, when `config` contradicts a rendezvous (it names seeds or a
-/// data folder), when the node does not start, or when nobody could be joined within 30 s.
+/// data folder), when a saved state or a journal cannot be read, when the node does not start, or when nobody could be joined within 30 s.
 ///
 /// # Cancel safety
 /// Not safe: a node that was started goes on.

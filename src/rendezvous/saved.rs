@@ -1,9 +1,8 @@
 //! The state that the last process has left behind for the next one.
 //!
 //! Owns the file: its writing, its age, and what becomes of it. Its form is that of a backup. Does not decide who saves or loads.
-//! Invariants: it appears whole or not at all, and this user alone can read it.
+//! Invariants: it appears whole or not at all, also after a power cut, and this user alone can read it.
 
-use std::fmt;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
@@ -15,19 +14,23 @@ use tokio::sync::mpsc;
 
 use super::Error;
 use super::place::MeetingPlace;
+use crate::command::Level;
 use crate::host;
 
 /// The file.
-const STATE: &str = "state";
-/// What it is called once it could not be loaded.
-const DAMAGED: &str = "state.damaged";
+pub(super) const STATE: &str = "state";
 
 /// The largest state that is saved: the folder may lie in memory.
 pub(super) const SIZE_MAX: ByteSize = ByteSize::gib(1);
 
 impl MeetingPlace {
     /// Writes the state that comes in pieces; gives its size. For a process that has the door.
-    pub(super) async fn save(&self, pieces: mpsc::Receiver<Bytes>) -> io::Result<ByteSize> {
+    pub(super) async fn save(
+        &self,
+        level: Level,
+        pieces: mpsc::Receiver<Bytes>,
+    ) -> io::Result<ByteSize> {
+        self.fence(level)?;
         self.write_state(STATE.to_owned(), pieces).await
     }
 
@@ -47,6 +50,9 @@ impl MeetingPlace {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             age => age.map_err(|source| self.failed(source))?,
         };
+        if self.has_marker() {
+            return Ok(None);
+        }
         if age < age_max {
             return Ok(Some(self.path().join(STATE)));
         }
@@ -63,15 +69,7 @@ impl MeetingPlace {
 
     /// Removes the saved state.
     pub(super) fn forget_saved(&self) -> Result<(), Error> {
-        self.remove(STATE)
-    }
-
-    /// Puts a saved state aside that cannot be loaded, for whoever wants to look at it.
-    pub(super) fn set_aside(&self, saved: &Path, why: &dyn fmt::Display) -> Result<(), Error> {
-        let aside = self.path().join(DAMAGED);
-        tracing::error!(%why, file = %aside.display(),
-            "the state that the last process saved cannot be loaded; it is put aside, and the cluster begins without it");
-        fs::rename(saved, aside).map_err(|source| self.failed(source))
+        if self.has_marker() { Ok(()) } else { self.remove(STATE) }
     }
 
     pub(super) fn failed(&self, source: io::Error) -> Error {
@@ -96,8 +94,8 @@ pub(super) fn write_whole(
             }
             file.write_all(&piece)?;
         }
-        // It need not be on the disk: it is for a process that starts soon, and its checksums tell a file that a power cut
-        // has torn.
+        // Synced first: a power cut must not leave a torn file, which would keep the next process from starting.
+        file.sync_data()?;
         fs::rename(&unfinished, path)?;
         Ok(ByteSize::b(size))
     };

@@ -14,8 +14,10 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Error;
 use super::place::MeetingPlace;
+use super::replay::Reader;
 use crate::host::{Place, Share, Turn};
 use crate::ids::NodeId;
+use crate::keyspace::Keyspace;
 use crate::node::{Node, Succession};
 use crate::transport::Secret;
 
@@ -183,6 +185,18 @@ impl Seat {
         Ok(Part::Gone)
     }
 
+    /// Tells whether another process went on without this one, and has left its writes in a journal.
+    async fn is_behind_a_journal(&self, node: &Node) -> Result<bool, Error> {
+        let Inner { place, locks, keep_state, .. } = &*self.0;
+        let mut journals = place.young_journals(*keep_state);
+        journals
+            .retain(|name| name.node != node.id() && matches!(locks.is_held(name.node), Ok(false)));
+        let reader = Reader { place: place.clone(), locks: locks.clone() };
+        let own = node.consensus().reach();
+        let read = tokio::task::spawn_blocking(move || reader.beyond(&journals, &own)).await;
+        Ok(read.map_err(|error| place.failed(error.into()))??.is_some())
+    }
+
     async fn save(&self, node: &Node) {
         if self.0.keep_state.is_zero() {
             return;
@@ -194,7 +208,16 @@ impl Seat {
                 return tracing::error!(%error, "{UNSAVED}");
             }
         };
-        match self.0.place.save(pieces).await {
+        match self.is_behind_a_journal(node).await {
+            Ok(false) => {}
+            Ok(true) => {
+                return tracing::warn!(
+                    "the journal of another process has more than this one; the next process begins with it"
+                );
+            }
+            Err(error) => return tracing::error!(%error, "{UNSAVED}"),
+        }
+        match self.0.place.save(node.consensus().with_state(Keyspace::level), pieces).await {
             Ok(size) => {
                 self.0.place.remove_journals(|_| true).await;
                 tracing::info!(%size, within = ?self.0.keep_state, "saved the state for the next process");

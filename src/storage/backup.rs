@@ -23,6 +23,8 @@ pub struct BackupFile {
     place: String,
     /// None behind the end, and behind an error.
     decoder: Option<Decoder>,
+    /// Whether the file was only appended to, and has no end.
+    is_open_ended: bool,
 }
 
 impl BackupFile {
@@ -34,7 +36,12 @@ impl BackupFile {
         let place = path.display().to_string();
         let file = File::open(path).map_err(Error::io(place.clone(), "open it"))?;
         let decoder = Some(Decoder::new(place.clone()));
-        Ok(Self { file, place, decoder })
+        Ok(Self { file, place, decoder, is_open_ended: false })
+    }
+
+    /// Opens a file that has no end, since chunks were appended to it. A torn last chunk ends it; other damage is an error.
+    pub(crate) fn open_appended(path: &Path) -> Result<Self, Error> {
+        Ok(Self { is_open_ended: true, ..Self::open(path)? })
     }
 
     fn read(&self, offset: u64, length: usize) -> Result<Bytes, Error> {
@@ -74,6 +81,13 @@ impl Iterator for BackupFile {
             Ok(Some(piece)) => {
                 self.decoder = Some(decoder);
                 Some(Ok(piece))
+            }
+            Err(error @ Error::Damaged { .. }) if self.is_open_ended => {
+                match decoder.is_torn(|offset, length| self.read(offset, length)) {
+                    Ok(true) => None,
+                    Ok(false) => Some(Err(error)),
+                    Err(error) => Some(Err(error)),
+                }
             }
             Err(error) => Some(Err(error)),
         }

@@ -28,6 +28,8 @@ const FILE_HEAD: usize = 12;
 const PIECE_MAX: usize = 256 * 1024 * 1024;
 /// After so many bytes a file that is being written is synced, so that the last sync is short.
 const SYNC_EVERY: u64 = 8 * 1024 * 1024;
+/// How many bytes are read at once to see whether a file ends in zeros.
+const ZEROS_AT_ONCE: usize = 64 * 1024;
 const HEAD: u8 = 1;
 const CHUNK: u8 = 2;
 const END: u8 = 3;
@@ -129,9 +131,7 @@ impl Decoder {
             return if is_over { Ok(None) } else { Err(self.damaged("bytes behind the end")) };
         }
         let head = read(self.offset, PIECE_HEAD)?;
-        let [kind, a, b, c, d, e, f, g, h] =
-            *head.first_chunk::<PIECE_HEAD>().ok_or_else(|| self.damaged("cut short"))?;
-        let length = usize::try_from(u32::from_le_bytes([a, b, c, d])).unwrap_or(usize::MAX);
+        let (kind, length, sum) = piece_head(&head).ok_or_else(|| self.damaged("cut short"))?;
         if length > PIECE_MAX {
             return Err(self.damaged("a piece of impossible length"));
         }
@@ -139,7 +139,7 @@ impl Decoder {
         if bytes.len() < length {
             return Err(self.damaged("cut short"));
         }
-        if checksum(self.pieces, kind, &bytes) != u32::from_le_bytes([e, f, g, h]) {
+        if checksum(self.pieces, kind, &bytes) != sum {
             return Err(self.damaged("a piece's checksum does not fit"));
         }
         if (kind == HEAD) != (self.pieces == 0) || !matches!(kind, HEAD | CHUNK | END) {
@@ -156,6 +156,58 @@ impl Decoder {
         self.pieces = self.pieces.saturating_add(1);
         Ok(Some(bytes))
     }
+
+    /// Tells, after [`Decoder::next`] has found damage, whether the file merely ends within a chunk or in zeros, as one does whose
+    /// writer was interrupted.
+    pub(super) fn is_torn(
+        &self,
+        mut read: impl FnMut(u64, usize) -> Result<Bytes, Error>,
+    ) -> Result<bool, Error> {
+        let head = read(self.offset, PIECE_HEAD)?;
+        match piece_head(&head) {
+            _ if self.pieces == 0 || self.is_ended => Ok(false),
+            None => Ok(true),
+            Some((CHUNK, length, sum)) if length <= PIECE_MAX => {
+                let rest = read(self.offset.saturating_add(PIECE_HEAD as u64), length)?;
+                // A damaged length also points beyond the end. Then this chunk is whole, or the next one is.
+                Ok(rest.len() < length
+                    && checksum(self.pieces, CHUNK, &rest) != sum
+                    && !has_chunk(&rest, self.pieces.saturating_add(1)))
+            }
+            Some(_) => {
+                let mut offset = self.offset;
+                loop {
+                    let bytes = read(offset, ZEROS_AT_ONCE)?;
+                    if bytes.is_empty() || bytes.iter().any(|byte| *byte != 0) {
+                        return Ok(bytes.is_empty());
+                    }
+                    offset = offset.saturating_add(bytes.len() as u64);
+                }
+            }
+        }
+    }
+}
+
+/// The kind, length and checksum with which `bytes` begin.
+fn piece_head(bytes: &[u8]) -> Option<(u8, usize, u32)> {
+    let [kind, a, b, c, d, e, f, g, h] = *bytes.first_chunk::<PIECE_HEAD>()?;
+    let length = usize::try_from(u32::from_le_bytes([a, b, c, d])).unwrap_or(usize::MAX);
+    Some((kind, length, u32::from_le_bytes([e, f, g, h])))
+}
+
+/// Tells whether a whole chunk of this number lies anywhere in `bytes`. Checks [`PIECE_MAX`] bytes of candidates at most.
+fn has_chunk(bytes: &[u8], number: u64) -> bool {
+    let candidates = (0..bytes.len()).filter_map(|at| {
+        let rest = bytes.get(at..)?;
+        let (_, length, sum) = piece_head(rest).filter(|(kind, ..)| *kind == CHUNK)?;
+        Some((rest.get(PIECE_HEAD..)?.get(..length)?, sum))
+    });
+    let mut checked = 0_usize;
+    let mut affordable = candidates.take_while(|(chunk, _)| {
+        checked = checked.saturating_add(chunk.len());
+        checked <= PIECE_MAX
+    });
+    affordable.any(|(chunk, sum)| checksum(number, CHUNK, chunk) == sum)
 }
 
 fn name_of(number: u64) -> String {

@@ -66,6 +66,10 @@ impl Links {
         *self.formation.borrow()
     }
 
+    pub(crate) fn formations(&self) -> watch::Receiver<FormationId> {
+        self.formation.subscribe()
+    }
+
     pub(crate) fn set_formation(&self, formation: FormationId) {
         self.log.set_formation(formation);
         self.formation.send_replace(formation);

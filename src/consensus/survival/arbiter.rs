@@ -95,6 +95,11 @@ impl View {
         self.configurations.iter().all(is_there)
     }
 
+    /// Tells whether the dead may have acknowledged writes that no living voter has.
+    pub(crate) fn may_dead_have_more(&self) -> bool {
+        self.claim.is_some() || self.configurations.iter().any(|set| are_dead_a_quorum(self, set))
+    }
+
     /// All who vote, before or after a change that is under way.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         self.configurations.iter().flatten().copied().collect()
@@ -140,7 +145,11 @@ fn is_dead(view: &View, id: NodeId) -> bool {
     view.others.get(&id).is_some_and(|other| matches!(other.evidence, Evidence::Dead { .. }))
 }
 
-/// Tells whether all that the claimant did alone has died with it.
+fn are_dead_a_quorum(view: &View, voters: &BTreeSet<NodeId>) -> bool {
+    voters.iter().filter(|id| is_dead(view, **id)).count() > voters.len() / 2
+}
+
+/// Tells whether no living node has what the claimant did alone.
 fn is_void(view: &View, claim: &Claim) -> bool {
     !claim.is_shared && is_dead(view, claim.by)
 }
@@ -204,8 +213,7 @@ fn reason_to_halt(view: &View) -> Option<String> {
         );
     };
     // If the dead were a quorum without anybody who lives, they may have handed their votes on before they died.
-    let dead = |set: &BTreeSet<NodeId>| set.iter().filter(|id| is_dead(view, **id)).count();
-    let could_move = view.configurations.iter().all(|set| dead(set) > set.len() / 2);
+    let could_move = view.configurations.iter().all(|set| are_dead_a_quorum(view, set));
     if could_move && apart > APART_MAX {
         return told(format!(
             "the majority is dead, and this node was apart from it for {apart:?} before, more than {APART_MAX:?}"

@@ -6,6 +6,7 @@ pub(super) mod arbiter;
 pub(super) mod deaths;
 pub(super) mod first_promise;
 pub(super) mod formation;
+pub(super) mod inherit;
 pub(super) mod loss;
 pub(super) mod moved;
 pub(super) mod other_formations;

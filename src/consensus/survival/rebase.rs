@@ -128,10 +128,14 @@ impl Survival {
         basis: Basis,
         formation: FormationId,
     ) -> Result<(), Error> {
-        self.apply_rest().await?;
         let last = match basis {
-            Basis::Own => self.state.position().0,
+            Basis::Own => {
+                self.apply_rest().await?;
+                self.state.position().0
+            }
+            // The rest of the log is dropped, so nobody may hear that it took effect.
             Basis::Given { last, keyspace } => {
+                self.state.forget_position();
                 let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
                 self.state.install(&meta, *keyspace);
                 Some(last)

@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::arbiter::{self, Action};
+use super::arbiter::{self, Action, View};
+use super::inherit;
+use super::rebase::Basis;
 use super::reform::reform;
 use super::shared::Survival;
 use super::silence::LOOK;
@@ -21,6 +23,9 @@ use crate::time::beat;
 
 /// How often a cluster is looked at that has a leader with a quorum, unless somebody dies.
 const CALM: Duration = Duration::from_millis(100);
+
+/// After how long a journal is read again that could not be read.
+const READ_AGAIN: Duration = Duration::from_secs(2);
 
 /// Watches over the majority. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
@@ -86,16 +91,32 @@ async fn step(shared: &Arc<Survival>) {
             loss.halt(format!("the majority is dead; node {node} has more, and is waited for"));
         }
         Action::Collect(nodes) => collect(shared, before, &nodes).await,
-        Action::Reform => {
-            let dead = view.dead().len();
-            let voters = view.voters().len();
-            let origin = format!("{dead} of {voters} voters were proven dead");
-            reform(shared, before, origin).await;
-        }
+        Action::Reform => go_on(shared, &view, before).await,
         Action::TakeOver(other) => takeover::take_over(shared, other).await,
         Action::Follow(claim) => {
             loss.halt(format!("node {} went on without this one, which follows it", claim.by));
             takeover::follow(shared, claim).await;
+        }
+    }
+}
+
+/// Forms the cluster anew, with the newest state that there is.
+async fn go_on(shared: &Arc<Survival>, view: &View, before: FormationId) {
+    let newest = if view.may_dead_have_more() {
+        inherit::newest(shared).await
+    } else {
+        Ok((Basis::Own, before.epoch))
+    };
+    match newest {
+        Ok((basis, epoch)) => {
+            let (dead, voters) = (view.dead().len(), view.voters().len());
+            let origin = format!("{dead} of {voters} voters were proven dead");
+            let before = FormationId { epoch: epoch.max(before.epoch), ..before };
+            reform(shared, basis, before, origin).await;
+        }
+        Err(why) => {
+            shared.loss.halt(format!("the majority is dead, and {why}"));
+            sleep(READ_AGAIN).await;
         }
     }
 }

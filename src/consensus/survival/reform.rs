@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::arbiter::Told;
 use super::formation::{self, Candidate};
+use super::inherit;
 use super::rebase::Basis;
 use super::shared::Survival;
 use super::survey::{CALL_MAX, ask};
@@ -17,11 +18,16 @@ use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 
 /// Goes on as a cluster of this node alone, and tells those who live.
-pub(crate) async fn reform(shared: &Arc<Survival>, before: FormationId, origin: String) {
+pub(crate) async fn reform(
+    shared: &Arc<Survival>,
+    basis: Basis,
+    before: FormationId,
+    origin: String,
+) {
     let held = shared.yield_promise.next_of(shared.node);
     let next = held.unwrap_or_else(|| before.next(shared.draw()));
     tracing::warn!(%before, %next, reason = origin, "forming the cluster anew from this node");
-    if let Err(error) = shared.rebase(Basis::Own, next).await {
+    if let Err(error) = shared.rebase(basis, next).await {
         tracing::error!(%error, "could not form the cluster anew");
         return;
     }
@@ -126,7 +132,7 @@ pub enum Refusal {
 }
 
 /// Forms the cluster anew of this node alone, under the next epoch, with what this node has. For an operator who knows that
-/// the majority is gone: what it had acknowledged and this node has not heard of is lost.
+/// the majority is gone: what it had acknowledged is lost, unless this node or a journal on its machine has it.
 ///
 /// # Errors
 /// [`Refusal::Led`] when this node, or one that answers it, has a leader with a quorum.
@@ -152,9 +158,11 @@ pub(crate) async fn recover(shared: &Arc<Survival>) -> Result<Recovered, Refusal
     {
         return Err(Refusal::Led { leader: format!("node {}, which went on alone", claim.by) });
     }
-    let formation = claim.map_or(before, |claim| claim.next).next(shared.draw());
+    let (basis, epoch) = inherit::newest(shared).await.map_err(Error::Fatal)?;
+    let latest = claim.map_or(before, |claim| claim.next);
+    let formation = FormationId { epoch: epoch.max(latest.epoch), ..latest }.next(shared.draw());
     tracing::warn!(%before, %formation, "forming the cluster anew from this node, as told");
-    shared.rebase(Basis::Own, formation).await?;
+    shared.rebase(basis, formation).await?;
     let last = shared.state.applied_index();
     shared.begin_anew_as(Some("an operator had it formed anew from this node".to_owned()));
     tell_reformed(shared, formation);

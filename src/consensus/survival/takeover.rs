@@ -13,8 +13,8 @@
 //!    the claim over the formation. The system lets one succeed. Whoever is too late starts its engine again as it was, finds the
 //!    claim, and follows. This rests on `voters::plan`: a change of voters that has begun is finished, never taken back.
 //! 4. B has the claim before it whenever it wakes. It gives up what it has only once A answers as a member of the next formation.
-//! 5. If A dies while nobody else has its state, all that it did alone is gone with it. The claim is void then, and B goes on. If
-//!    others may have that state, B waits for them or for an operator.
+//! 5. If A dies while nobody else has its state, the claim is void, and B goes on: with the journal of A if there is one, else
+//!    without what A did alone. If others may have that state, B waits for them or for an operator.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -2,6 +2,9 @@
 //!
 //! Owns the promises of the room. Invariant: every wait has a deadline.
 
+mod kills;
+mod unreadable;
+
 use std::collections::BTreeSet;
 use std::path::Path;
 
@@ -217,6 +220,10 @@ async fn has(node: &Node, key: &str) -> bool {
     node.command(command(&format!("EXISTS {key}"))).await.unwrap() == Reply::Integer(1)
 }
 
+fn is_saved(folder: &Path) -> bool {
+    place(folder).saved(Duration::MAX).unwrap().is_some()
+}
+
 /// Starts a process, writes a key and leaves; gives the folder and the file of the state.
 async fn saved() -> (TempDir, PathBuf, PathBuf) {
     let (outer, folder) = folder();
@@ -224,7 +231,7 @@ async fn saved() -> (TempDir, PathBuf, PathBuf) {
     set(&node, "kept").await;
     node.leave().await;
     let state = place(&folder).path().join("state");
-    assert!(state.exists(), "the last one saves the state");
+    assert!(is_saved(&folder), "the last one saves the state");
     (outer, folder, state)
 }
 
@@ -247,7 +254,7 @@ async fn the_last_process_leaves_the_state_to_the_next_which_loads_it_once() {
     assert!(!has(&other, "kept").await, "it is of another cluster");
     let nodes = join_all((0..3).map(|_| join(&folder))).await;
     is_one_cluster(&nodes);
-    assert!(!state.exists(), "it is loaded once");
+    assert!(!is_saved(&folder), "it is loaded once");
     for node in &nodes {
         assert!(has(node, "kept").await);
         assert!(!has(node, "bound").await, "it ended with its process");
@@ -334,12 +341,12 @@ async fn a_process_that_never_ends_joining_does_not_keep_the_last_one_from_savin
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_state_is_loaded_again_when_the_process_that_did_so_died_on_the_way() {
-    let (_outer, folder, state) = saved().await;
+    let (_outer, folder, _) = saved().await;
     // It was shown already, and has not removed the file yet.
     place(&folder).show(ids::NodeId::from_random(7), "127.0.0.1:1".parse().unwrap(), None).unwrap();
     let next = join(&folder).await;
     assert!(has(&next, "kept").await);
-    assert!(!state.exists());
+    assert!(!is_saved(&folder));
     next.leave().await;
 }
 
@@ -347,7 +354,7 @@ async fn a_state_is_loaded_again_when_the_process_that_did_so_died_on_the_way() 
 fn copy_journals(folder: &Path, after: &Path) {
     let (from, to) = (place(folder), place(after));
     for file in from.journals().into_iter().flat_map(|name| [name.base(), name.entries()]) {
-        if !to.path().join(&file).exists() {
+        if from.path().join(&file).exists() && !to.path().join(&file).exists() {
             std::fs::copy(from.path().join(&file), to.path().join(&file)).unwrap();
         }
     }
@@ -391,7 +398,7 @@ async fn a_long_journal_is_renewed_and_counts_each_entry_once() {
         killed.command(large.clone()).await.unwrap();
         killed.command(command("INCR count")).await.unwrap();
     }
-    until(|| place(&before).journals().iter().map(|name| name.generation).eq([2])).await;
+    until(|| place(&before).journals().iter().all(|name| name.generation == 2)).await;
     copy_journals(&before, &after);
     let next = join(&after).await;
     assert_eq!(next.command(command("INCR count")).await.unwrap(), Reply::Integer(21));
@@ -429,24 +436,10 @@ async fn a_state_that_is_old_or_unwanted_is_removed() {
         let options = Options::default().folder(&folder).keep_state(keep_state);
         let next = options.start("game", Config::default()).await.unwrap();
         assert!(!has(&next, "kept").await);
-        assert!(!state.exists());
+        assert!(!is_saved(&folder));
         next.leave().await;
         assert_eq!(state.exists(), !keep_state.is_zero(), "zero saves nothing");
     }
-}
-
-#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn a_damaged_state_is_put_aside() {
-    let (_outer, folder, state) = saved().await;
-    let mut bytes = std::fs::read(&state).unwrap();
-    let middle = bytes.len() / 2;
-    bytes[middle] ^= 1;
-    std::fs::write(&state, &bytes).unwrap();
-    let next = join(&folder).await;
-    assert!(!has(&next, "kept").await);
-    assert_eq!(std::fs::read(state.with_extension("damaged")).unwrap(), bytes);
-    assert!(!state.exists());
-    next.leave().await;
 }
 
 #[tokio::test]

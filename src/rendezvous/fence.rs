@@ -1,0 +1,97 @@
+//! Keeps release 0.2.0 from starting with an empty state in a folder whose files it cannot read.
+//!
+//! That release begins without a state or a journal entry that it cannot read, and then removes the journals. From feature level 3 on,
+//! three things stop it. Journals have names that it ignores. `state` is always there: a saved state, or else a marker of a format
+//! that it refuses. And `state.damaged`, where it would move that file, is a folder, so that its start fails.
+//!
+//! Owns the marker and that folder. Invariant: the marker never replaces a saved state.
+
+use std::fs::{self, File};
+use std::io::{self, Read, Seek, Write};
+use std::time::Duration;
+
+use super::Error;
+use super::place::MeetingPlace;
+use super::saved::{STATE, create_private};
+use crate::command::Level;
+
+/// Where release 0.2.0 moves a state that it cannot load.
+const ASIDE: &str = "state.damaged";
+/// What becomes of a file that it has moved there.
+const KEPT_ASIDE: &str = "state.damaged.old";
+/// For whoever finds the folder, which also keeps it from being empty.
+const NOTE: &str = "state.damaged/README";
+const NOTE_TEXT: &str = "Nothing is damaged. The state of this cluster needs quorate 0.3.0 or later, and this folder keeps 0.2.0 from starting without it.\n";
+/// Release 0.2.0 says of it: "format version 3, this program reads version 1".
+const MARKER: &[u8] =
+    b"QUORSNAP\x03\0\0\0\nThe state is in the journals. It needs quorate 0.3.0 or later.\n";
+/// The marker is dated ahead by more than the time between two renewals, so that no journal outlasts it.
+const AHEAD: Duration = Duration::from_secs(30);
+
+impl MeetingPlace {
+    /// Keeps release 0.2.0 out if it cannot read a state at `level`. To be renewed as often as a journal is marked as fresh.
+    pub(super) fn fence(&self, level: Level) -> io::Result<()> {
+        if level < Level::V0_3 {
+            return Ok(());
+        }
+        let aside = self.path().join(ASIDE);
+        if aside.is_file() {
+            allow(fs::rename(&aside, self.path().join(KEPT_ASIDE)), io::ErrorKind::NotFound)?;
+        }
+        allow(fs::create_dir(&aside), io::ErrorKind::AlreadyExists)?;
+        if !self.path().join(NOTE).exists() {
+            fs::write(self.path().join(NOTE), NOTE_TEXT)?;
+        }
+        if !self.path().join(STATE).exists() {
+            self.write_marker()?;
+        }
+        let Some(mut marker) = self.marker() else { return Ok(()) };
+        // Writing it again sets its time to now.
+        marker.rewind()?;
+        marker.write_all(MARKER)?;
+        marker.set_modified(marker.metadata()?.modified()? + AHEAD)
+    }
+
+    fn write_marker(&self) -> io::Result<()> {
+        // The nodes of one process take turns; other processes have other names.
+        static TURN: parking_lot::Mutex<()> = parking_lot::Mutex::new(());
+        let _turn = TURN.lock();
+        let unfinished = self.path().join(format!(".quorate-{}-marker.new", std::process::id()));
+        let mut file = create_private(&unfinished)?;
+        let written = file.write_all(MARKER).and_then(|()| file.sync_data());
+        // A link, unlike a new name, never takes the place of another file.
+        let linked = written.and_then(|()| fs::hard_link(&unfinished, self.path().join(STATE)));
+        // What cannot be removed is cleared away some day.
+        let _left = fs::remove_file(&unfinished);
+        allow(linked, io::ErrorKind::AlreadyExists)
+    }
+
+    /// Opens `state` if it is the marker.
+    fn marker(&self) -> Option<File> {
+        let file = File::options().read(true).write(true).open(self.path().join(STATE)).ok()?;
+        let mut bytes = Vec::new();
+        (&file).take(MARKER.len() as u64).read_to_end(&mut bytes).ok()?;
+        (bytes == MARKER).then_some(file)
+    }
+
+    pub(super) fn has_marker(&self) -> bool {
+        self.marker().is_some()
+    }
+
+    /// Lets release 0.2.0 start here again. For a process that forms a cluster without a state.
+    pub(super) fn remove_fence(&self) -> Result<(), Error> {
+        if self.has_marker() {
+            self.remove(STATE)?;
+        }
+        let aside = self.path().join(ASIDE);
+        if aside.is_dir() {
+            fs::remove_dir_all(aside).map_err(|source| self.failed(source))?;
+        }
+        Ok(())
+    }
+}
+
+/// Takes one kind of error for success.
+pub(super) fn allow(done: io::Result<()>, kind: io::ErrorKind) -> io::Result<()> {
+    done.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
+}
