@@ -62,6 +62,8 @@ struct Mutant {
     like: String,
     /// A file in `scenarios` that is tried before the seeds, for a bug that they rarely reach.
     scenario: Option<String>,
+    /// The full name of a test of the library that catches it, for a bug in what the simulator does not run.
+    test: Option<String>,
     edit: Vec<Edit>,
 }
 
@@ -102,7 +104,10 @@ pub fn run(line: &Line) -> Outcome {
     let mut escaped = Vec::new();
     let mut table = String::from("| mutant | seeds | caught by |\n|---|---:|---|\n");
     for mutant in chosen {
-        let caught = catch(&program, mutant, line)?;
+        let caught = match &mutant.test {
+            Some(test) => catch_by_test(&line.sources, &copy, &mutant.name, test)?,
+            None => catch(&program, mutant, line)?,
+        };
         let escape = || (format!("> {}", line.seeds_max), "ESCAPED".to_owned());
         let (seeds, finding) = caught.clone().unwrap_or_else(escape);
         println!("figure: mutant {}: seeds {seeds}, {finding}", mutant.name);
@@ -238,6 +243,27 @@ fn catch(program: &Path, mutant: &Mutant, line: &Line) -> Outcome<Option<(String
     }
 }
 
+/// Runs one test of the copy's library, which must pass without the mutant. Gives no count of seeds, and the name of the test if it fails.
+fn catch_by_test(
+    sources: &Path,
+    copy: &Path,
+    mutant: &str,
+    test: &str,
+) -> Outcome<Option<(String, String)>> {
+    let target = std::path::absolute(sources.join("target"))?;
+    let run = |awake: Option<&str>| -> Outcome<String> {
+        let mut cargo = copy_with(Path::new("cargo"), awake);
+        cargo.current_dir(copy).env("CARGO_TARGET_DIR", &target).stderr(Stdio::inherit());
+        let told = cargo.args(["test", "--locked", "--workspace", "--lib", "--", "--exact", test]);
+        Ok(String::from_utf8_lossy(&told.output()?.stdout).into_owned())
+    };
+    if !run(None)?.contains(&format!("test {test} ... ok")) {
+        return Err(Failure::new(format!("with no mutant awake the test {test} does not pass")));
+    }
+    let is_caught = run(Some(mutant))?.contains(&format!("test {test} ... FAILED"));
+    Ok(is_caught.then(|| ("-".to_owned(), format!("test `{test}`"))))
+}
+
 /// Runs seeds until one fails; gives that one, and how many seeds there were up to it.
 fn hunt(program: &Path, mutant: &str, line: &Line) -> Outcome<Option<Caught>> {
     let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
@@ -346,8 +372,9 @@ mod tests {
     fn an_edit_without_its_place_is_a_failure() {
         let edit = Edit { file: "f".into(), find: "gone".into(), put: "x".into() };
         let (name, what, like) = ("m".to_owned(), String::new(), String::new());
-        let list =
-            List { mutant: vec![Mutant { name, what, like, scenario: None, edit: vec![edit] }] };
+        let list = List {
+            mutant: vec![Mutant { name, what, like, scenario: None, test: None, edit: vec![edit] }],
+        };
         assert!(plant("f", "here".into(), &list).is_err());
         assert!(plant("f", "gone gone".into(), &list).is_err());
         assert_eq!(plant("f", "is gone".into(), &list).unwrap(), "is x");

@@ -25,6 +25,8 @@ enum Effect {
     Links(Vec<(usize, usize)>, Link),
     /// These are stopped.
     Paused(Vec<usize>),
+    /// These are stopped with their clocks, and hear nothing.
+    Frozen(Vec<usize>),
     /// The wall clock of this one is off, or jumps to and fro.
     Skewed(usize, i64, Option<Duration>),
     /// The monotonic clock of this one is fast or slow.
@@ -191,7 +193,7 @@ impl World {
     fn heal(&mut self, active: Active) {
         let Active { kind, since, text, effect, .. } = active;
         match effect {
-            Effect::Paused(numbers) => {
+            Effect::Paused(numbers) | Effect::Frozen(numbers) => {
                 for number in numbers {
                     if self.hosts[number].is_paused() {
                         self.hosts[number].pause(false);
@@ -241,6 +243,9 @@ impl World {
                     if (self.now.as_millis() / period.as_millis()).is_multiple_of(2) =>
                 {
                     cuts.iter().for_each(|(a, b)| self.network.cut(address(*a), address(*b)));
+                }
+                Effect::Frozen(numbers) => {
+                    numbers.iter().for_each(|number| self.network.isolate(address(*number)));
                 }
                 Effect::Links(pairs, link) => {
                     for (a, b) in pairs {
@@ -338,7 +343,8 @@ impl World {
                 }
                 (!numbers.is_empty()).then(|| (named(&numbers), Effect::Paused(numbers)))
             }
-            Kind::Kill | Kind::PowerCut | Kind::Wipe | Kind::Move => {
+            Kind::Freeze => self.freeze(targets),
+            Kind::Kill | Kind::PowerCut | Kind::Wipe | Kind::Move | Kind::Relocate => {
                 self.end_processes(kind, targets, length)
             }
             Kind::SyncError | Kind::DiskError | Kind::DiskFull => self.spoil_disk(kind, one),
@@ -372,6 +378,21 @@ impl World {
                 Some((named(&[guest]), Effect::Guest(guest)))
             }
         }
+    }
+
+    /// Leaves out a leader that may have a lease: that assumes a clock which goes on.
+    fn freeze(&mut self, targets: &[usize]) -> Option<(String, Effect)> {
+        let may_freeze = |number: &usize| {
+            let host = &self.hosts[*number];
+            let is_free = |role| role != Role::Leader || !self.setup.has_leader_lease;
+            !host.is_paused() && host.status().is_some_and(|status| is_free(status.raft.role))
+        };
+        let numbers: Vec<usize> = targets.iter().copied().filter(may_freeze).collect();
+        for number in &numbers {
+            self.hosts[*number].freeze();
+            self.record_process(*number, Happening::Paused);
+        }
+        (!numbers.is_empty()).then(|| (named(&numbers), Effect::Frozen(numbers)))
     }
 
     fn cut(&mut self, kind: Kind, targets: &[usize]) -> Option<(String, Effect)> {
@@ -488,8 +509,11 @@ impl World {
             if kind == Kind::Wipe {
                 self.wipe(*number);
             }
-            if kind == Kind::Move {
+            if matches!(kind, Kind::Move | Kind::Relocate) {
                 self.seats[*number].moves += 1;
+            }
+            if kind == Kind::Relocate {
+                self.relocate(*number);
             }
         }
         (!chosen.is_empty()).then(|| (named(&chosen), Effect::Done))

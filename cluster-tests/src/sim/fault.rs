@@ -67,10 +67,14 @@ pub enum Kind {
     Rolling,
     /// A node comes on a machine that had none, and goes.
     Join,
+    /// The machine is paused together with its clocks, and datagrams to it are lost.
+    Freeze,
+    /// The node is killed, and starts with its disk on another machine. Its lock stays behind.
+    Relocate,
 }
 
 impl Kind {
-    /// All of them.
+    /// Those that half of all seeds draw. The others follow from the setup: see [`Setup`](super::setup::Setup).
     pub const ALL: [Self; 28] = [
         Self::Isolate,
         Self::Halves,
@@ -113,6 +117,7 @@ impl Kind {
                 | Self::DiskError
                 | Self::DiskFull
                 | Self::BitFlip
+                | Self::Relocate
         )
     }
 }

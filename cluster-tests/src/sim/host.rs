@@ -34,6 +34,8 @@ struct Process {
     runtime: Runtime,
     node: Node,
     is_paused: bool,
+    /// Whether its clocks stand still too.
+    is_frozen: bool,
     /// World time that this process has not lived through because it was stopped.
     missed: Duration,
     /// Why the node has stopped by itself, once it has.
@@ -125,7 +127,16 @@ impl Host {
         let (left, is_paused, missed) = (watch::Sender::new(false), false, Duration::ZERO);
         self.incarnation += 1;
         let leaves = Arc::default();
-        self.process = Some(Process { runtime, node, is_paused, missed, stopped, left, leaves });
+        self.process = Some(Process {
+            runtime,
+            node,
+            is_paused,
+            is_frozen: false,
+            missed,
+            stopped,
+            left,
+            leaves,
+        });
         Ok(())
     }
 
@@ -133,7 +144,9 @@ impl Host {
     pub fn step(&mut self) {
         let Some(process) = &mut self.process else { return };
         if process.is_paused {
-            process.missed += STEP;
+            if !process.is_frozen {
+                process.missed += STEP;
+            }
             return;
         }
         let missed = std::mem::take(&mut process.missed);
@@ -165,7 +178,14 @@ impl Host {
     /// Stops the process as SIGSTOP does, or lets it go on. What its clocks missed they make up for at once.
     pub fn pause(&mut self, is_paused: bool) {
         if let Some(process) = &mut self.process {
-            process.is_paused = is_paused;
+            (process.is_paused, process.is_frozen) = (is_paused, false);
+        }
+    }
+
+    /// Stops the process together with its clocks, as a hypervisor does. They never make up for it.
+    pub fn freeze(&mut self) {
+        if let Some(process) = &mut self.process {
+            (process.is_paused, process.is_frozen) = (true, true);
         }
     }
 

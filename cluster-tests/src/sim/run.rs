@@ -167,9 +167,9 @@ fn rules(setup: &Setup) -> Rules {
     let times = &setup.times;
     let has = |kind: &Kind| setup.faults.contains(kind);
     let is_wall_off = [Kind::Skew, Kind::Strobe].iter().any(has);
-    // The first leader after a stop of all nodes takes its wall clock. One whose monotonic clock runs at another rate takes
-    // the deadlines with it.
-    let is_unbounded = has(&Kind::Rate) || setup.is_durable && is_wall_off;
+    // The first leader after a stop of all nodes takes its wall clock. One whose monotonic clock runs at another rate or stands
+    // still takes the deadlines with it.
+    let is_unbounded = has(&Kind::Rate) || has(&Kind::Freeze) || setup.is_durable && is_wall_off;
     Rules {
         expiry_epsilon_ms: if is_unbounded {
             400_000_000

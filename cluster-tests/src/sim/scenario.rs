@@ -48,6 +48,10 @@ pub struct Scenario {
     pub spares: Option<usize>,
     /// Whether nodes have disks.
     pub is_durable: Option<bool>,
+    /// Whether all run on one machine.
+    pub is_one_machine: Option<bool>,
+    /// Whether leaders answer reads on a lease; they do unless this says otherwise.
+    pub has_leader_lease: Option<bool>,
     /// How many nodes shall vote.
     pub voters_target: Option<u16>,
     /// The size of a log at which a snapshot is taken, in bytes.
@@ -85,6 +89,8 @@ impl Scenario {
         setup.nodes = nodes.unwrap_or(setup.nodes);
         setup.spares = spares.unwrap_or(setup.spares);
         setup.is_durable = is_durable.unwrap_or(setup.is_durable);
+        setup.is_one_machine = self.is_one_machine.unwrap_or(setup.is_one_machine);
+        setup.has_leader_lease = self.has_leader_lease.unwrap_or(true);
         setup.voters_target = voters_target.unwrap_or(setup.voters_target);
         setup.snapshot_log_bytes = snapshot_log_bytes.unwrap_or(setup.snapshot_log_bytes);
         setup.rate = rate.unwrap_or(setup.rate);
@@ -93,6 +99,7 @@ impl Scenario {
         }
         // They would disturb what the seed once showed.
         (setup.has_jobs, setup.has_rushes) = (false, false);
+        setup.faults.retain(|kind| Kind::ALL.contains(kind));
         if let Some(faults) = &self.faults {
             setup.faults.clone_from(faults);
         }

@@ -132,6 +132,8 @@ pub struct Setup {
     pub has_jobs: bool,
     /// Whether clients now and then use the registers without a pause.
     pub has_rushes: bool,
+    /// Whether leaders answer reads on a lease. If so, no leader is paused with its clocks.
+    pub has_leader_lease: bool,
     /// How many clients each process has.
     pub clients: usize,
     /// How many operations a second all of them do.
@@ -171,7 +173,9 @@ impl Setup {
         let is_one_machine = odds(&mut shape, 20);
         let spares = if odds(&mut shape, 30) { 1 } else { 0 };
         let is_pair = odds(&mut root.branch(), 10);
-        let drawn = Self {
+        let mut machines = root.branch();
+        let has_freezes = odds(&mut machines, 25);
+        let mut drawn = Self {
             seed,
             length_ms: u64::try_from(length.as_millis()).unwrap_or(u64::MAX),
             nodes,
@@ -194,9 +198,13 @@ impl Setup {
             workloads: draw_workloads(&mut load),
             has_jobs: odds(&mut jobs, 40),
             has_rushes: odds(&mut jobs, 60),
+            has_leader_lease: !has_freezes || odds(&mut machines, 40),
             clients: 1 + load.below(3),
             rate: 30 + load.below(51) as u64,
         };
+        drawn.faults.extend(has_freezes.then_some(Kind::Freeze));
+        // Only where a neighbour sees the old lock does it differ from a move.
+        drawn.faults.extend((is_durable && is_one_machine).then_some(Kind::Relocate));
         if is_pair { drawn.into_pair() } else { drawn }
     }
 
@@ -245,6 +253,7 @@ impl Setup {
         if let Ok(size) = format!("{}B", self.snapshot_log_bytes).parse() {
             config.consensus.snapshot_log_bytes = size;
         }
+        config.consensus.leader_lease = self.has_leader_lease;
         config.pubsub.prune_after = self.prune_after;
         config.pubsub.prunes_max = self.prunes_max;
         config

@@ -42,6 +42,8 @@ pub(super) struct Seat {
     pub(super) id: Option<NodeId>,
     /// How often it was given another address.
     pub(super) moves: u16,
+    /// The locks of the machine that it came from, while it runs on another one.
+    home: Option<MemoryHost>,
     /// When its next process starts.
     pub(super) start_at: Option<Duration>,
     /// Whether a bit of its disk was flipped: it may refuse to start, or to go on.
@@ -308,11 +310,23 @@ impl World {
         self.note(format!("n{number} has an empty disk"));
     }
 
+    /// Takes a disk without a process to a machine of its own, or back from there.
+    pub(super) fn relocate(&mut self, number: usize) {
+        let (seat, locks) = (&mut self.seats[number], &mut self.locks[number]);
+        match seat.home.take() {
+            Some(home) => *locks = home,
+            None => seat.home = Some(std::mem::take(locks)),
+        }
+    }
+
     fn start(&mut self, number: usize) {
         let address = Setup::address(number, self.seats[number].moves);
         self.hosts[number].address = address;
         let seeds = self.hosts.iter().map(|host| host.address.to_string()).collect();
-        let config = self.setup.config(number, address, seeds);
+        let mut config = self.setup.config(number, address, seeds);
+        if self.seats[number].home.is_some() {
+            config.node.host = Some(format!("elsewhere-{number}"));
+        }
         let rng_seed = self.chance.bytes();
         let locks = &self.locks[number];
         let eyes = self.invariants.eyes();
