@@ -205,3 +205,18 @@ async fn two_on_different_hosts_wait_for_each_other() {
     until("the end of the halt", || nodes[0].consensus.status().halted.is_none()).await;
     assert_eq!(epoch(&nodes[0]), 1);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_takeover_waits_for_the_lease_that_it_has_just_promised() {
+    let world = World::new();
+    let nodes = world.nodes(2).await;
+    let leads = |node: &&TestNode| node.consensus.shared.is_leader();
+    let (leaders, others): (Vec<_>, Vec<_>) = nodes.iter().partition(leads);
+    let (leader, other) = (&leaders[0].consensus.shared, &others[0].consensus.shared);
+    leaders[0].consensus.confirm_read().await.unwrap();
+    assert!(leader.confirm_by_lease().await.is_some());
+    world.network.isolate(leader.placement.address);
+    // It has decided to go on before the leader woke.
+    assert_eq!(other.take_over(leader.node, other.links.formation().next(7)).await, Ok(true));
+    assert!(leader.confirm_by_lease().await.is_none());
+}
