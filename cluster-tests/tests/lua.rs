@@ -111,7 +111,9 @@ async fn scripts_of_many_clients_take_effect_once_though_the_leader_is_killed() 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_script_that_does_not_end_keeps_nobody_from_reading_and_others_from_writing_for_a_while()
 -> Outcome {
-    let mut group = Group::new(Plan::default())?;
+    // On a busy machine, the default could take longer than a client waits.
+    let config = "[scripts]\ntime_max = \"1s\"\n".to_owned();
+    let mut group = Group::new(Plan { config, ..Plan::default() })?;
     group.start(&[1, 2, 3]).await?;
     let doors = group.open();
     let mut clients = Vec::new();

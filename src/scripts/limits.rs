@@ -14,6 +14,14 @@ use crate::time::duration_text;
 
 /// Watches over the time of scripts.
 pub trait Watch: std::fmt::Debug + Send + Sync {
+    /// Told before each script.
+    ///
+    /// # Errors
+    /// With the reply of a script that is not to be run.
+    fn admit(&self) -> Result<(), Error> {
+        Ok(())
+    }
+
     /// Told after so many more instructions; tells why the script must end, if it must.
     fn look(&self, instructions: u64) -> Option<Stopped>;
 
@@ -27,7 +35,7 @@ pub trait Watch: std::fmt::Debug + Send + Sync {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How long a script may run. Default 1 s. Raised: other writes of the cluster wait longer for a script that does not end. Lowered:
+    /// How much processor time a script may use. Default 5 s. Raised: other writes of the cluster wait longer for a script that does not end. Lowered:
     /// long scripts end with an error, and have no effect.
     #[serde(with = "duration_text")]
     pub time_max: Duration,
@@ -38,7 +46,7 @@ pub struct Config {
 
 impl Default for Config {
     fn default() -> Self {
-        Self { time_max: Duration::from_secs(1), memory_max: ByteSize::mib(64) }
+        Self { time_max: Duration::from_secs(5), memory_max: ByteSize::mib(64) }
     }
 }
 

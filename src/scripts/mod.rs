@@ -76,6 +76,7 @@ impl Interpreter for Engine {
     fn run(&mut self, run: &Run, body: &Bytes, calls: &mut dyn Calls) -> Result<Reply, Stopped> {
         let ready = Shebang::read(body).and_then(|shebang| {
             shebang.admit(run.is_read_only)?;
+            self.limits.watch.admit()?;
             if shebang.forbids_writes() {
                 calls.forbid_writes();
             }

@@ -105,7 +105,8 @@ impl<'a, E> Matcher<'a, E> {
     }
 
     fn step(&mut self) -> Result<(), Fault<E>> {
-        self.steps += 1;
+        // One step can walk through a long set of the pattern.
+        self.steps += 1 + u32::try_from(self.pattern.len() / 1024).unwrap_or(LOOK);
         if self.steps >= LOOK {
             self.steps = 0;
             (self.look)(LOOK).map_err(Fault::Stopped)?;

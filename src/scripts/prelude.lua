@@ -11,6 +11,7 @@ local setmetatable, type, tostring, unpack = setmetatable, type, tostring, unpac
 local pcall, xpcall, load, loadstring = pcall, xpcall, load, loadstring
 local resume, sub, byte, concat = coroutine.resume, string.sub, string.byte, table.concat
 local insert, remove, collect = table.insert, table.remove, collectgarbage
+local sort, tonumber = table.sort, tonumber
 local explain, is_stopped, place = host.explain, host.is_stopped, host.place
 local scan, gsub = host.scan, host.gsub
 
@@ -192,10 +193,12 @@ end
 local LONG = 1000
 
 function libraries.table.insert(t, ...)
-  if select('#', ...) ~= 2 or type(t) ~= 'table' or #t < LONG then
+  local at, value = ...
+  -- Lua moves all places from `at` on, also those far below 1.
+  at = select('#', ...) == 2 and type(t) == 'table' and tonumber(at)
+  if not at or (#t - at < LONG and at < 2 ^ 31) then
     return insert(t, ...)
   end
-  local at, value = ...
   for i = #t, at, -1 do
     t[i + 1] = t[i]
   end
@@ -215,6 +218,15 @@ function libraries.table.remove(t, at)
     t[i] = t[i + 1]
   end
   return value
+end
+
+local function less(a, b)
+  return a < b
+end
+
+-- A sort that compares in C cannot be stopped.
+function libraries.table.sort(t, before)
+  return sort(t, before == nil and less or before)
 end
 
 -- All strings share one metatable.

@@ -4,8 +4,11 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use mlua::chunk::ChunkMode;
+use mlua::debug::DebugEvent;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, MultiValue, StdLib, Table, Value, VmState};
 
 use super::api::{self, Protocol, WITHOUT_COMMAND};
@@ -19,8 +22,9 @@ use crate::command::script::{Run, ScriptName};
 use crate::command::{Error, Reply};
 use crate::keyspace::{Calls, Stopped};
 
-/// How many instructions run between two looks at the limits: some microseconds.
-const LOOK: u32 = 1000;
+/// How many instructions run between two looks at the limits. One instruction can copy or compare megabytes. Each call of a function is
+/// a look too, because a function of C counts as one instruction however long it takes.
+const LOOK: u32 = 100;
 /// The most scripts that stay compiled.
 const COMPILED_MAX: usize = 1000;
 
@@ -34,6 +38,8 @@ pub(super) struct Sandbox {
     functions: Table,
     numbers: BTreeMap<ScriptName, i64>,
     stop: Stop,
+    /// Whether a script runs. The engine calls functions of its own in between, which nothing may stop.
+    is_running: Arc<AtomicBool>,
     protocol: Protocol,
     random: Random,
     json: Json,
@@ -49,20 +55,37 @@ impl Sandbox {
         let json = Json::default();
         let run = world(&lua, limits, &stop, &protocol, &random, &json)?;
         let functions = lua.create_table()?;
-        let (watch, stopping) = (std::sync::Arc::clone(&limits.watch), stop.clone());
-        let look = move |_: &Lua, _: &mlua::debug::Debug<'_>| {
+        let (watch, stopping) = (Arc::clone(&limits.watch), stop.clone());
+        let is_running = Arc::new(AtomicBool::new(false));
+        let is_watched = Arc::clone(&is_running);
+        let look = move |_: &Lua, debug: &mlua::debug::Debug<'_>| {
+            if !is_watched.load(Relaxed) {
+                return Ok(VmState::Continue);
+            }
             if stopping.is_stopped() {
                 return Err(mlua::Error::RuntimeError("stopped".to_owned()));
             }
-            match watch.look(u64::from(LOOK)) {
+            let instructions = if debug.event() == DebugEvent::Count { LOOK } else { 1 };
+            match watch.look(u64::from(instructions)) {
                 None => Ok(VmState::Continue),
                 Some(stopped) => Err(stopping.stop(stopped)),
             }
         };
-        lua.set_global_hook(HookTriggers::new().every_nth_instruction(LOOK), look)?;
+        lua.set_global_hook(HookTriggers::new().on_calls().every_nth_instruction(LOOK), look)?;
         let memory_max = limits.memory_max;
         let numbers = BTreeMap::new();
-        Ok(Self { lua, run, functions, numbers, stop, protocol, random, json, memory_max })
+        Ok(Self {
+            lua,
+            run,
+            functions,
+            numbers,
+            stop,
+            is_running,
+            protocol,
+            random,
+            json,
+            memory_max,
+        })
     }
 
     /// Compiles a script, unless that was done before.
@@ -144,7 +167,10 @@ impl Sandbox {
             let protected = scope.create_function(|lua, words| {
                 to_lua(lua, &self.ask(&calls, &words)?, self.protocol.version())
             })?;
-            self.run.call((script, call, protected, keys, arguments))
+            self.is_running.store(true, Relaxed);
+            let outcome = self.run.call((script, call, protected, keys, arguments));
+            self.is_running.store(false, Relaxed);
+            outcome
         })?;
         if is_ok {
             return Ok(Ok(to_reply(&value, self.protocol.version(), self.memory_max)?));

@@ -253,7 +253,9 @@ fn a_script_that_exceeds_a_limit_has_no_effect() {
             "while true do xpcall(function() while true do end end, function() while true do end end) end",
             "-ERR too late",
         ),
+        ("table.insert({}, -2^31 + 1, 0)", "-ERR too late"),
         ("local t = {} while true do t[#t + 1] = {} end", memory),
+        ("local s = string.rep('x', 2^20) return s:gsub('.+', string.rep('%0', 2^19))", memory),
         ("local s = 'x' while true do s = s .. s end", memory),
         ("return string.rep('x', 1024 * 1024 * 1024)", memory),
     ] {
@@ -264,4 +266,34 @@ fn a_script_that_exceeds_a_limit_has_no_effect() {
     let much = "for i = 1, 1000 do redis.call('set', 'k' .. i, string.rep('x', 10000)) end";
     assert!(bare.eval(much).contains("exceeds the 1048576 bytes that are left"));
     assert_eq!(show(&bare.ask(&[b"dbsize"])), ":0");
+}
+
+/// Counts how often it is asked.
+#[derive(Debug, Default)]
+struct Looks(std::sync::atomic::AtomicU64);
+
+impl Watch for Looks {
+    fn look(&self, _: u64) -> Option<Stopped> {
+        self.0.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
+        None
+    }
+}
+
+#[test]
+fn the_limit_is_checked_between_calls_that_may_take_long_and_within_a_sort() {
+    for (script, least) in [
+        ("local t = {} for i = 1, 100 do t[i] = i * 37 % 101 end table.sort(t)", 400),
+        ("for i = 1, 50 do table.concat({}) end", 50),
+        ("for i = 1, 50 do string.upper('') end", 50),
+        ("for i = 1, 50 do cjson.encode(1) end", 50),
+        ("for i = 1, 50 do redis.call('keys', '*') end", 50),
+        ("coroutine.wrap(function() for i = 1, 50 do collectgarbage() end end)()", 50),
+    ] {
+        let (looks, mut bare) = (Arc::new(Looks::default()), Bare::new());
+        let limits = Limits::new(&Config::default(), Arc::clone(&looks) as Arc<dyn Watch>);
+        bare.engine = Some(Box::new(Engine::new(limits)));
+        assert_eq!(bare.eval(script), "Nil");
+        let looks = looks.0.load(std::sync::atomic::Ordering::Relaxed);
+        assert!(looks >= least, "{looks} looks in {script}");
+    }
 }

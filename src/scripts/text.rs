@@ -185,7 +185,10 @@ fn replace(
             captured(lua, &subject, capture)
         };
         match (&template, with) {
-            (Some(template), _) => fill(template, whole, capture, &mut out)?,
+            (Some(template), _) => {
+                clock.look(u32::try_from(template.len()).unwrap_or(u32::MAX))?;
+                fill(template, whole, capture, &mut out, memory_max)?;
+            }
             (None, Some(Value::Table(table))) => match table.get::<Value>(capture(0)?)? {
                 Value::Nil | Value::Boolean(false) => out.extend_from_slice(whole),
                 value => out.extend(text(&value).ok_or_else(|| {
@@ -217,9 +220,13 @@ fn fill(
     whole: &[u8],
     capture: impl Fn(usize) -> mlua::Result<Value>,
     out: &mut Vec<u8>,
+    memory_max: usize,
 ) -> mlua::Result<()> {
     let mut bytes = template.iter();
     while let Some(byte) = bytes.next() {
+        if out.len() > memory_max {
+            return Err(no_memory());
+        }
         match if *byte == b'%' { bytes.next() } else { None } {
             None => out.push(if *byte == b'%' { 0 } else { *byte }),
             Some(b'0') => out.extend_from_slice(whole),

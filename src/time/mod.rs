@@ -5,6 +5,7 @@
 
 pub(crate) mod beat;
 mod clock;
+pub(crate) mod work;
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 

@@ -132,10 +132,11 @@ impl Requests {
             });
             let action = Action::Batch { session, serial, acknowledged, requests };
             let entry = Entry { at: self.state.stamp(), action };
-            self.order.patience.begin_pass();
+            let patience = Arc::clone(&self.order.patience);
             let rehearse = move || {
                 let mut ahead = ahead;
-                let (engine, rehearsed) = ahead.keyspace.rehearse(&entry, engine, limits);
+                let (engine, rehearsed) =
+                    patience.pass(|| ahead.keyspace.rehearse(&entry, engine, limits));
                 (ahead, engine, entry.at, rehearsed)
             };
             let (mut ahead, engine, at, rehearsed) =

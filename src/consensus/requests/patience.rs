@@ -1,7 +1,7 @@
 //! How long scripts may run.
 //!
-//! Owns the clock of the scripts of one entry, and the wish of a client that the one which runs be ended. Invariant: on a clock that stands
-//! still a script ends too, after a number of instructions.
+//! Owns the clock of the scripts of one entry, and the wish of a client that the one which runs be ended. Invariants: only the work of a
+//! script itself counts against its limit; on a clock that stands still a script ends too, after a number of instructions.
 
 use std::time::Duration;
 
@@ -11,9 +11,13 @@ use tokio::time::Instant;
 use crate::command::Error;
 use crate::keyspace::Stopped;
 use crate::scripts::Watch;
+use crate::time::work::WorkTimer;
 
 /// How many instructions a script may run for each millisecond that it has. No machine runs as many.
 const INSTRUCTIONS: u64 = 1_000_000;
+
+/// Most scripts end sooner than this. They save the system call that starts a timer.
+const UNTIMED: Duration = Duration::from_millis(1);
 
 /// The time that the scripts of an entry have.
 #[derive(Debug, Default)]
@@ -22,10 +26,14 @@ pub(super) struct Patience(Mutex<Option<Run>>);
 #[derive(Debug)]
 struct Run {
     time_max: Duration,
-    /// When the first script of the entry began.
+    /// The work of earlier passes over the entry.
+    spent: Duration,
+    /// The work of this pass.
+    pass: Option<WorkTimer>,
+    /// When the script that runs began.
     begun: Instant,
-    /// When the scripts of the entry began that are run together.
-    pass: Instant,
+    /// Its work, once it has run for [`UNTIMED`].
+    script: Option<WorkTimer>,
     instructions: u64,
     is_killed: bool,
 }
@@ -33,16 +41,29 @@ struct Run {
 impl Patience {
     /// Begins with the scripts of an entry.
     pub(super) fn begin(&self, time_max: Duration) {
-        let now = Instant::now();
-        let run = Run { time_max, begun: now, pass: now, instructions: 0, is_killed: false };
-        *self.0.lock() = Some(run);
+        *self.0.lock() = Some(Run {
+            time_max,
+            spent: Duration::ZERO,
+            pass: None,
+            begun: Instant::now(),
+            script: None,
+            instructions: 0,
+            is_killed: false,
+        });
     }
 
-    /// Begins anew with those that were not stopped.
-    pub(super) fn begin_pass(&self) {
+    /// Times one pass over the scripts that were not stopped. They run on the calling thread.
+    pub(super) fn pass<T>(&self, scripts: impl FnOnce() -> T) -> T {
         if let Some(run) = &mut *self.0.lock() {
-            (run.pass, run.instructions, run.is_killed) = (Instant::now(), 0, false);
+            (run.pass, run.is_killed) = (Some(WorkTimer::start()), false);
         }
+        let done = scripts();
+        if let Some(run) = &mut *self.0.lock()
+            && let Some(pass) = run.pass.take()
+        {
+            run.spent = run.spent.saturating_add(pass.worked());
+        }
+        done
     }
 
     pub(super) fn end(&self) {
@@ -57,6 +78,20 @@ impl Patience {
 }
 
 impl Watch for Patience {
+    fn admit(&self) -> Result<(), Error> {
+        let mut run = self.0.lock();
+        let Some(run) = run.as_mut() else { return Ok(()) };
+        let limit = run.time_max;
+        if run.pass.is_some_and(|pass| pass.exceeds(limit)) {
+            let text = format!(
+                "BUSY the scripts that were sent before this one took more than {limit:?} together (scripts.time_max); this one was not run"
+            );
+            return Err(Error::Text(text.into()));
+        }
+        (run.begun, run.script, run.instructions) = (Instant::now(), None, 0);
+        Ok(())
+    }
+
     fn look(&self, instructions: u64) -> Option<Stopped> {
         let mut run = self.0.lock();
         let Some(run) = run.as_mut() else {
@@ -72,7 +107,10 @@ impl Watch for Patience {
         }
         let millis = u64::try_from(limit.as_millis()).unwrap_or(u64::MAX);
         let is_over = run.instructions > millis.saturating_mul(INSTRUCTIONS);
-        if !is_over && run.pass.elapsed() <= limit {
+        if run.script.is_none() && run.begun.elapsed() > UNTIMED {
+            run.script = Some(WorkTimer::start());
+        }
+        if !is_over && !run.script.is_some_and(|script| script.exceeds(limit)) {
             return None;
         }
         let text = format!(
@@ -82,7 +120,10 @@ impl Watch for Patience {
     }
 
     fn is_late(&self) -> bool {
-        self.0.lock().as_ref().is_some_and(|run| run.begun.elapsed() > run.time_max)
+        self.0.lock().as_ref().is_some_and(|run| {
+            let pass = run.pass.map_or(Duration::ZERO, |pass| pass.worked());
+            run.spent.saturating_add(pass) > run.time_max
+        })
     }
 }
 
@@ -97,5 +138,36 @@ mod tests {
         assert_eq!(patience.look(1000), None);
         patience.end();
         assert!(patience.look(1000).is_some());
+    }
+
+    #[cfg(target_os = "linux")]
+    #[tokio::test(start_paused = true)]
+    async fn a_pause_is_no_time_of_the_script() {
+        let patience = Patience::default();
+        patience.begin(Duration::from_secs(60));
+        patience.admit().unwrap();
+        for _ in 0..3 {
+            tokio::time::advance(Duration::from_secs(100)).await;
+            assert_eq!(patience.look(1), None);
+            assert!(!patience.is_late());
+        }
+    }
+
+    #[test]
+    fn a_script_is_not_stopped_for_the_work_of_those_before_it() {
+        let patience = Patience::default();
+        patience.begin(Duration::from_millis(5));
+        patience.pass(|| {
+            patience.admit().unwrap();
+            // The count of instructions is the deadline.
+            while patience.look(1).is_none() {}
+            let refused = patience.admit().unwrap_err().to_string();
+            assert!(refused.starts_with("BUSY ") && refused.contains("5ms"), "{refused}");
+        });
+        patience.pass(|| {
+            assert!(patience.is_late());
+            patience.admit().unwrap();
+            assert_eq!(patience.look(1), None);
+        });
     }
 }

@@ -1,0 +1,44 @@
+//! How long a thread has worked.
+//!
+//! Owns the only reading of a thread's processor time. Invariant: a pause of the process does not count, on systems that have such a
+//! clock. On others, all time that goes by counts.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+/// Measures the work of the thread that started it. Only that thread may read it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WorkTimer {
+    begun: Instant,
+    processor: Option<Duration>,
+}
+
+impl WorkTimer {
+    /// Starts now. Cost: one system call.
+    pub(crate) fn start() -> Self {
+        Self { begun: Instant::now(), processor: processor_time() }
+    }
+
+    /// The work so far. It is never more than the time that went by, so it stands still with a simulated clock.
+    pub(crate) fn worked(&self) -> Duration {
+        let elapsed = self.begun.elapsed();
+        let used = self.processor.zip(processor_time());
+        used.map_or(elapsed, |(then, now)| now.saturating_sub(then).min(elapsed))
+    }
+
+    /// Tells whether the work exceeds `limit`. It makes no system call before that much time has gone by.
+    pub(crate) fn exceeds(&self, limit: Duration) -> bool {
+        self.begun.elapsed() > limit && self.worked() > limit
+    }
+}
+
+#[cfg(any(target_os = "linux", target_os = "macos", target_os = "freebsd"))]
+fn processor_time() -> Option<Duration> {
+    rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime).try_into().ok()
+}
+
+#[cfg(not(any(target_os = "linux", target_os = "macos", target_os = "freebsd")))]
+const fn processor_time() -> Option<Duration> {
+    None
+}
