@@ -33,6 +33,8 @@ pub(crate) struct Notes {
     pub(crate) misses: Option<RefCell<Vec<Bytes>>>,
     /// Whether a key was hidden whose time has passed, but not yet by the replicated clock.
     pub(crate) is_overdue: Cell<bool>,
+    /// Makes what this read draws differ from other reads of the same state.
+    pub(crate) rng_seed: u64,
 }
 
 impl<'a> Reader<'a> {

@@ -30,9 +30,10 @@ impl Random {
 }
 
 impl Reader<'_> {
-    /// The generator of a read: another one whenever the state or the clock has moved.
-    pub(crate) const fn random(&self) -> Random {
-        Random::new(self.keyspace.revision ^ self.at.as_millis().rotate_left(32))
+    /// The generator of a read: another one whenever the state or the clock has moved, and for each read outside the log.
+    pub(crate) fn random(&self) -> Random {
+        let own = self.notes.map_or(0, |notes| notes.rng_seed);
+        Random::new(self.keyspace.revision ^ self.at.as_millis().rotate_left(32) ^ own)
     }
 }
 

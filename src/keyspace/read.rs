@@ -11,6 +11,7 @@ use bytes::Bytes;
 use super::access::{Notes, Reader};
 use super::answer::Answer;
 use super::deadline::Clocks;
+use super::random::Random;
 use super::{Keyspace, Notification, What};
 use crate::command::{Command, Operation, Reply, Request};
 use crate::time::Timestamp;
@@ -61,9 +62,22 @@ impl Keyspace {
     /// comes across. An answer that hides a key which the log has not yet declared gone must not be given to a client: an entry that
     /// is under way may still put its deadline off; see [`Seen::is_overdue`].
     pub fn answer(&self, at: Timestamp, request: &Request, seen: &mut Seen) -> Answer {
+        self.answer_seeded(at, request, seen, 0)
+    }
+
+    /// The same, for a caller that answers many reads: each `rng_seed` gives other random elements of the same state.
+    pub fn answer_seeded(
+        &self,
+        at: Timestamp,
+        request: &Request,
+        seen: &mut Seen,
+        rng_seed: u64,
+    ) -> Answer {
+        let mut random = Random::new(rng_seed);
         let mut read = |operation: &Operation| {
             let is_wanted = seen.misses.is_some();
-            let notes = Notes { misses: is_wanted.then(RefCell::default), ..Notes::default() };
+            let (misses, rng_seed) = (is_wanted.then(RefCell::default), random.bits());
+            let notes = Notes { misses, rng_seed, ..Notes::default() };
             let answer = self.answer_one(at, operation, Some(&notes));
             seen.is_overdue |= notes.is_overdue.get();
             if let Some((misses, missed)) = seen.misses.as_mut().zip(notes.misses) {

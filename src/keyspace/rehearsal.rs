@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::access::Writer;
 use super::deadline::Deadline;
 use super::interpreter::{Calls, Interpreter, Rehearsal, ScriptLimits, Stopped};
+use super::random::Random;
 use super::{Effects, Event, Keyspace, Outcome};
 use crate::codec;
 use crate::command::entry::{Binding, DATABASES};
@@ -259,7 +260,8 @@ struct Called<'a> {
 
 impl Calls for Called<'_> {
     fn rng_seed(&self) -> u64 {
-        self.revision ^ self.keyspace.now.as_millis().rotate_left(32)
+        // Mixed: Lua's generator takes 32 bits, and begins alike for seeds that are close.
+        Random::new(self.revision ^ self.keyspace.now.as_millis().rotate_left(32)).bits()
     }
 
     fn forbid_writes(&mut self) {

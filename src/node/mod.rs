@@ -28,6 +28,8 @@ mod messages;
 pub mod meter;
 mod notify;
 pub mod overview;
+#[cfg(test)]
+mod random_tests;
 mod reading;
 mod report;
 mod requests;

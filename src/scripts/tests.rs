@@ -297,3 +297,11 @@ fn the_limit_is_checked_between_calls_that_may_take_long_and_within_a_sort() {
         assert!(looks >= least, "{looks} looks in {script}");
     }
 }
+
+#[test]
+fn the_first_random_number_of_a_script_is_not_that_of_the_one_before() {
+    let mut bare = Bare::new();
+    let drawn: std::collections::BTreeSet<_> =
+        (0..100).map(|_| bare.eval("return math.random(1000)")).collect();
+    assert!(drawn.len() > 80, "{drawn:?}");
+}

@@ -4,6 +4,7 @@
 //! Invariant: `applied` moves after the keyspace has, so that who sees an index sees its effects.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
@@ -86,6 +87,8 @@ pub(crate) struct State {
     pub(crate) long: Long,
     pub(crate) recorder: OnceLock<Arc<dyn Recorder>>,
     background: BackgroundDrop,
+    /// Seeds what the next read draws. It begins at another number on each node.
+    next_rng_seed: AtomicU64,
 }
 
 const fn first_limits(followed: &Followed) -> Limits {
@@ -106,6 +109,7 @@ impl State {
             position: Mutex::default(),
             applied: watch::Sender::new(0),
             sessions: watch::Sender::default(),
+            next_rng_seed: AtomicU64::new(pending.node().as_u64()),
             pending,
             notifications: Arc::default(),
             readers: Readers::default(),
@@ -310,8 +314,9 @@ impl State {
     /// an answer needs no lock.
     pub(crate) fn read(&self, at: Timestamp, requests: &[Request], seen: &mut Seen) -> Vec<Answer> {
         let keyspace = self.keyspace.read();
-        let read = |request| keyspace.answer(at, request, seen);
-        requests.iter().map(read).collect()
+        let first = self.next_rng_seed.fetch_add(requests.len() as u64, Ordering::Relaxed);
+        let read = |(request, n)| keyspace.answer_seeded(at, request, seen, first.wrapping_add(n));
+        requests.iter().zip(0..).map(read).collect()
     }
 
     /// Frees something large, without making the caller wait.

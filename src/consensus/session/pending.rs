@@ -240,6 +240,10 @@ impl Pending {
         self.inner.lock().nonce
     }
 
+    pub(crate) fn node(&self) -> NodeId {
+        self.inner.lock().node
+    }
+
     /// The open session.
     pub(crate) fn session(&self) -> Option<SessionId> {
         self.inner.lock().session

@@ -1,0 +1,43 @@
+//! Random reads of one state, on a clock that stands still.
+//!
+//! Owns the ways in which clients draw. Invariant: nothing is written between two draws.
+
+use std::collections::BTreeSet;
+
+use super::Consistency;
+use super::tests::{ask, command, three};
+use crate::command::{Operation, Reply, Request};
+use crate::transport::MemoryNetwork;
+
+#[tokio::test(start_paused = true)]
+async fn random_reads_differ_in_a_pipeline_in_a_transaction_and_between_nodes() {
+    let network = MemoryNetwork::new(1);
+    let nodes = three(&network).await;
+    for (write, pair) in [("SADD s", false), ("HSET h", true), ("ZADD z", true), ("MSET", true)] {
+        let word = |n| if pair { format!(" {n} {n}") } else { format!(" {n}") };
+        ask(&nodes[0], &format!("{write}{}", (0..1000).map(word).collect::<String>())).await;
+    }
+    for node in &nodes {
+        assert_eq!(ask(node, "DBSIZE").await, Reply::Integer(1003));
+    }
+    for read in
+        ["SRANDMEMBER s", "SRANDMEMBER s -2", "HRANDFIELD h", "ZRANDMEMBER z 2", "RANDOMKEY"]
+    {
+        let operation = Operation::new(0, command(read));
+        let pipeline = vec![Request::One(operation.clone()); 10];
+        let transaction =
+            [Request::Transaction { watched: Vec::new(), operations: vec![operation; 10] }];
+        let mut drawn = Vec::new();
+        for node in &nodes {
+            drawn.extend(node.read(&pipeline, Consistency::Local).await.unwrap());
+            for request in pipeline.chunks(1) {
+                drawn.extend(node.read(request, Consistency::Local).await.unwrap());
+            }
+            let replies = node.read(&transaction, Consistency::Local).await.unwrap();
+            let [Reply::Array(replies)] = &replies[..] else { panic!("{replies:?}") };
+            drawn.extend_from_slice(replies);
+        }
+        let different: BTreeSet<_> = drawn.iter().map(|reply| format!("{reply:?}")).collect();
+        assert!(different.len() > 75, "{read}: {} of {}", different.len(), drawn.len());
+    }
+}
