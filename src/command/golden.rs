@@ -29,11 +29,12 @@ use crate::time::{Timestamp, UnixOffset};
 const MADE: char = '@';
 
 /// Those of them that are commands: a door or the node makes them.
-const COMMANDS: [&str; 9] = [
+const COMMANDS: &[&str] = &[
     "@bridge",
     "@claim",
     "@end-wait",
     "@exchange",
+    "@loaded",
     "@ran",
     "@release",
     "@restore",
@@ -219,6 +220,7 @@ fn values() -> BTreeMap<&'static str, Bytes> {
         ("@bridge", codec::encode(&bridge())),
         ("@set-field", codec::encode(&Command::Bound(set_field()))),
         ("@exchange", codec::encode(&Command::Bound(exchange()))),
+        ("@loaded", codec::encode(&Command::Script(ScriptCommand::Loaded { body: "x".into() }))),
         ("@ran", codec::encode(&ran())),
         ("@restore", codec::encode(&Command::Key(restore().remove(0)))),
         ("@restored", codec::encode(&restore())),

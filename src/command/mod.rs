@@ -210,6 +210,7 @@ impl Command {
     pub fn level(&self) -> Level {
         match self {
             Self::Cluster(command) => command.level(),
+            Self::Script(command) => command.level(),
             Self::String(_)
             | Self::Counter(_)
             | Self::Key(_)
@@ -221,7 +222,6 @@ impl Command {
             | Self::List(_)
             | Self::Bound(_)
             | Self::SortedSet(_)
-            | Self::Script(_)
             | Self::Bits(_)
             | Self::Sort(_)
             | Self::Stream(_)

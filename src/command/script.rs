@@ -14,7 +14,7 @@ use super::reply::{Error, Reply};
 use super::table::{Rows, Spec};
 use super::{
     BitCommand, BoundCommand, Command, CounterCommand, DatabaseCommand, ExpireCommand, HashCommand,
-    InspectCommand, KeyCommand, ListCommand, SetCommand, SortCommand, SortedSetCommand,
+    InspectCommand, KeyCommand, Level, ListCommand, SetCommand, SortCommand, SortedSetCommand,
     StreamCommand, StringCommand,
 };
 
@@ -93,6 +93,11 @@ pub enum ScriptCommand {
     ///
     /// Reply: `OK`. Source: <https://redis.io/commands/script-flush>, Redis 7.2.
     Flush,
+    /// A `SCRIPT LOAD` that the leader has checked; only the leader makes it, from level 3 on.
+    Loaded {
+        /// The text of the script.
+        body: Bytes,
+    },
 }
 
 /// A script that is to be run.
@@ -220,6 +225,18 @@ impl ScriptCommand {
     #[must_use]
     pub const fn is_write(&self) -> bool {
         !matches!(self, Self::Exists { .. })
+    }
+
+    /// The feature level that it needs.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Loaded { .. } => Level::V0_3,
+            Self::Ran(ran) => {
+                ran.writes.iter().map(|write| write.command.0.level()).fold(Level::V0_2, Level::max)
+            }
+            Self::Run(_) | Self::Load { .. } | Self::Exists { .. } | Self::Flush => Level::V0_2,
+        }
     }
 
     /// Tells whether the leader has to run Lua before it can stand in the log.

@@ -20,7 +20,9 @@ use crate::command::made;
 use crate::command::reply::Message;
 use crate::command::script::{Ran, Run, ScriptName, Write, Written, no_script};
 use crate::command::table::{self, Spec};
-use crate::command::{Action, Command, Entry, Error, Operation, Reply, Request, ScriptCommand};
+use crate::command::{
+    Action, Command, Entry, Error, Level, Operation, Reply, Request, ScriptCommand,
+};
 use crate::ids::SessionId;
 use crate::time::Timestamp;
 
@@ -53,7 +55,7 @@ impl Keyspace {
             ran.iter_mut().for_each(|ran| drop(ran.take_if(|ran| has_effect(ran))));
         }
         let requests = match &entry.action {
-            Action::Batch { requests, .. } => told(requests, &outcome, &mut ran),
+            Action::Batch { requests, .. } => told(requests, &outcome, &mut ran, self.level),
             Action::Open { .. }
             | Action::Expire { .. }
             | Action::Tick
@@ -105,6 +107,7 @@ fn told(
     requests: &Arc<[Request]>,
     outcome: &Outcome,
     ran: &mut VecDeque<Option<Ran>>,
+    level: Level,
 ) -> Arc<[Request]> {
     let Event::Replied { replies, .. } = &outcome.event else { return Arc::clone(requests) };
     let mut tell = |operation: &Operation| {
@@ -113,7 +116,11 @@ fn told(
             && command.needs_lua()
             && let Some(ran) = ran.pop_front().flatten()
         {
-            *command = ScriptCommand::Ran(Box::new(ran));
+            let is_load = matches!(command, ScriptCommand::Load { .. }) && level >= Level::V0_3;
+            *command = match ran.kept.clone().filter(|_| is_load) {
+                Some(body) => ScriptCommand::Loaded { body },
+                None => ScriptCommand::Ran(Box::new(ran)),
+            };
         }
         operation
     };
@@ -165,7 +172,11 @@ impl Rehearsal {
         if let Err(error) = self.interpreter.check(name, body) {
             return Ran::nothing(error);
         }
-        writer.keyspace.scripts.keep(body.clone());
+        if writer.keyspace.level >= Level::V0_3 {
+            writer.keyspace.scripts.load(body.clone());
+        } else {
+            writer.keyspace.scripts.keep(body.clone());
+        }
         Ran {
             revision: Some(writer.keyspace.revision),
             writes: Vec::new(),
@@ -182,7 +193,7 @@ impl Rehearsal {
         effects: &mut Effects,
     ) -> Result<Ran, Stopped> {
         let known = writer.keyspace.scripts.get(run.name).cloned();
-        let is_new = known.is_none();
+        let should_keep = writer.keyspace.scripts.should_keep(run.name);
         let Some(body) = known.or_else(|| run.body.clone()) else {
             return Ok(Ran::nothing(no_script()));
         };
@@ -215,8 +226,8 @@ impl Rehearsal {
             reply = Reply::Published(messages, Box::new(reply));
         }
         let calls = writer.keyspace.revision.saturating_sub(revision);
-        let kept = is_new.then(|| body.clone());
-        if is_new {
+        let kept = should_keep.then(|| body.clone());
+        if should_keep {
             writer.keyspace.scripts.keep(body);
         }
         let ran = Ran { revision: Some(revision), writes, calls, kept, reply };

@@ -1,6 +1,7 @@
 //! The Lua scripts that are kept for EVALSHA.
 //!
-//! Owns their bounds. Runs none. Invariant: the oldest scripts make room for new ones.
+//! Owns their bounds, and which script is evicted. Runs none. Invariant: scripts that came by `EVAL` evict loaded ones only to get a
+//! tenth of the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,6 +14,8 @@ use crate::command::script::ScriptName;
 const KEPT_MAX: usize = 10_000;
 /// The most bytes that they have together.
 const KEPT_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// A script that is used is kept anew when new scripts of this weight have come since: well before a tenth of the store has.
+const AGE_MAX: usize = KEPT_BYTES_MAX / 32;
 
 /// The scripts that are kept. Cheap to clone.
 #[derive(Clone, Debug, Default)]
@@ -20,8 +23,26 @@ pub(crate) struct ScriptStore(Arc<Inner>);
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
-    /// Each with its place in `order`.
-    bodies: BTreeMap<ScriptName, (u64, Bytes)>,
+    bodies: BTreeMap<ScriptName, Kept>,
+    evaluated: Queue,
+    /// Empty below level 3, where `SCRIPT LOAD` counts as `EVAL`.
+    loaded: Queue,
+    /// The weight of all new scripts so far. It differs between nodes, and only the leader's choices depend on it.
+    arrived: usize,
+}
+
+#[derive(Clone, Debug)]
+struct Kept {
+    body: Bytes,
+    is_loaded: bool,
+    /// Its place in its queue.
+    place: u64,
+    /// [`Inner::arrived`] when it got that place.
+    since: usize,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Queue {
     /// The oldest first.
     order: BTreeMap<u64, ScriptName>,
     bytes: usize,
@@ -29,38 +50,86 @@ struct Inner {
 
 impl ScriptStore {
     pub(crate) fn get(&self, name: ScriptName) -> Option<&Bytes> {
-        self.0.bodies.get(&name).map(|(_, body)| body)
+        self.0.bodies.get(&name).map(|kept| &kept.body)
     }
 
-    /// Keeps a script as the youngest one.
+    /// Tells whether a script that is used now should be kept: it is unknown, or on its way to eviction.
+    pub(crate) fn should_keep(&self, name: ScriptName) -> bool {
+        self.0
+            .bodies
+            .get(&name)
+            .is_none_or(|kept| self.0.arrived.wrapping_sub(kept.since) > AGE_MAX)
+    }
+
+    /// Keeps a script as the youngest one. One that was loaded stays so.
     pub(crate) fn keep(&mut self, body: Bytes) {
-        let name = ScriptName::of(&body);
-        let inner = Arc::make_mut(&mut self.0);
-        inner.remove(name);
-        let place = inner.order.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
-        inner.bytes = inner.bytes.saturating_add(body.len());
-        inner.order.insert(place, name);
-        inner.bodies.insert(name, (place, body));
-        while inner.bodies.len() > KEPT_MAX
-            || (inner.bytes > KEPT_BYTES_MAX && inner.bodies.len() > 1)
-        {
-            let Some((_, oldest)) = inner.order.pop_first() else { return };
-            inner.remove(oldest);
-        }
+        Arc::make_mut(&mut self.0).put(body, false);
     }
 
-    /// Their texts, the oldest first.
+    /// Keeps a script as the youngest of the loaded ones.
+    pub(crate) fn load(&mut self, body: Bytes) {
+        Arc::make_mut(&mut self.0).put(body, true);
+    }
+
+    /// The texts of all.
     pub(crate) fn bodies(&self) -> impl Iterator<Item = &Bytes> {
-        self.0.order.values().filter_map(|name| self.get(*name))
+        self.evaluated().chain(self.loaded())
+    }
+
+    /// The texts of those that were not loaded, the oldest first.
+    pub(crate) fn evaluated(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.evaluated.order.values().filter_map(|name| self.get(*name))
+    }
+
+    /// The texts of those that were loaded, the oldest first.
+    pub(crate) fn loaded(&self) -> impl Iterator<Item = &Bytes> {
+        self.0.loaded.order.values().filter_map(|name| self.get(*name))
     }
 }
 
 impl Inner {
-    fn remove(&mut self, name: ScriptName) {
-        if let Some((place, body)) = self.bodies.remove(&name) {
-            self.order.remove(&place);
-            self.bytes = self.bytes.saturating_sub(body.len());
+    const fn queue(&mut self, is_loaded: bool) -> &mut Queue {
+        if is_loaded { &mut self.loaded } else { &mut self.evaluated }
+    }
+
+    fn put(&mut self, body: Bytes, is_loaded: bool) {
+        let name = ScriptName::of(&body);
+        let before = self.remove(name);
+        if before.is_none() {
+            let weight = body.len().saturating_add(KEPT_BYTES_MAX / KEPT_MAX);
+            self.arrived = self.arrived.wrapping_add(weight);
         }
+        let is_loaded = is_loaded || before.is_some_and(|before| before.is_loaded);
+        let queue = self.queue(is_loaded);
+        let place = queue.order.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
+        queue.bytes = queue.bytes.saturating_add(body.len());
+        queue.order.insert(place, name);
+        self.bodies.insert(name, Kept { body, is_loaded, place, since: self.arrived });
+        while let Some(evicted) = self.next_evicted(name) {
+            self.remove(evicted);
+        }
+    }
+
+    /// The script that must go next, if the store is too full. Never `newest`.
+    fn next_evicted(&self, newest: ScriptName) -> Option<ScriptName> {
+        let Self { evaluated, loaded, .. } = self;
+        let has_its_tenth = if self.bodies.len() > KEPT_MAX {
+            evaluated.order.len() > KEPT_MAX / 10
+        } else if evaluated.bytes.saturating_add(loaded.bytes) > KEPT_BYTES_MAX {
+            evaluated.bytes > KEPT_BYTES_MAX / 10
+        } else {
+            return None;
+        };
+        let queues = if has_its_tenth { [evaluated, loaded] } else { [loaded, evaluated] };
+        queues.into_iter().flat_map(|queue| queue.order.values()).copied().find(|it| *it != newest)
+    }
+
+    fn remove(&mut self, name: ScriptName) -> Option<Kept> {
+        let kept = self.bodies.remove(&name)?;
+        let queue = self.queue(kept.is_loaded);
+        queue.order.remove(&kept.place);
+        queue.bytes = queue.bytes.saturating_sub(kept.body.len());
+        Some(kept)
     }
 }
 
@@ -78,11 +147,23 @@ mod tests {
             scripts.keep(body(0));
         }
         assert_eq!(scripts.0.bodies.len(), KEPT_MAX);
-        assert_eq!(scripts.0.order.len(), KEPT_MAX);
+        assert_eq!(scripts.0.evaluated.order.len(), KEPT_MAX);
         let is_kept = |number| scripts.get(ScriptName::of(&body(number))).is_some();
-        assert!(is_kept(0) && !is_kept(1) && !is_kept(10) && is_kept(11), "{}", scripts.0.bytes);
+        assert!(is_kept(0) && !is_kept(1) && !is_kept(10) && is_kept(11));
         let large = Bytes::from(vec![b' '; KEPT_BYTES_MAX]);
         scripts.keep(large.clone());
         assert_eq!(scripts.bodies().collect::<Vec<_>>(), [&large]);
+    }
+
+    #[test]
+    fn loaded_and_evaluated_scripts_do_not_drive_each_other_out() {
+        let mut scripts = ScriptStore::default();
+        let body = |number: usize| Bytes::from(format!("return {number}"));
+        scripts.load(body(0));
+        (0..KEPT_MAX + 10).for_each(|number| scripts.keep(body(number)));
+        assert_eq!(scripts.loaded().collect::<Vec<_>>(), [&body(0)]);
+        (KEPT_MAX * 2..KEPT_MAX * 3).for_each(|number| scripts.load(body(number)));
+        assert_eq!(scripts.bodies().count(), KEPT_MAX);
+        assert_eq!(scripts.evaluated().count(), KEPT_MAX / 10);
     }
 }

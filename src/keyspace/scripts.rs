@@ -25,6 +25,10 @@ impl Writer<'_> {
     pub(super) fn script(&mut self, command: &ScriptCommand, effects: &mut Effects) -> Reply {
         match command {
             ScriptCommand::Ran(ran) => self.repeat(ran, effects),
+            ScriptCommand::Loaded { body } => {
+                self.keyspace.scripts.load(body.clone());
+                Reply::Bulk(ScriptName::of(body).to_string().into())
+            }
             ScriptCommand::Flush => {
                 self.keyspace.scripts = ScriptStore::default();
                 Reply::Ok
@@ -113,9 +117,11 @@ mod tests {
     fn kept_scripts_are_in_a_snapshot() {
         let mut keyspace = Keyspace::new(Limits::default());
         ask(&mut keyspace, ran(1));
+        ask(&mut keyspace, ScriptCommand::Loaded { body: "return 2".into() }.into());
         let mut restore = Restore::new(Limits::default());
         keyspace.snapshot().chunks().for_each(|chunk| restore.feed(&chunk).unwrap());
         let restored = restore.finish().unwrap();
+        assert_eq!(restored.scripts.loaded().count(), 1);
         let exists = command("SCRIPT EXISTS e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
         let reply = restored.read(Timestamp::ZERO, &Operation::new(0, exists));
         assert_eq!(reply, Reply::Array(vec![Reply::Integer(1)]));

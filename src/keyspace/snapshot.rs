@@ -12,12 +12,12 @@
 //!          or those of a stream are History Block* (Group (Consumer Pending*)*)*
 //!          Part Deletions Piece*   Part Waits Piece*   Confirms*
 //!          (Until? (Unconfirmed Member+ | UnconfirmedSorted HeldMember+))*
-//!          Script* Bridge?
+//!          Script* LoadedScript* Bridge?
 //!          (Session (Batch Reply*)* Served*)*
 //! last     End with the number of chunks and items before it and the digest of those chunks
 //! ```
 //!
-//! The number of the format is the feature level of the state. Format 2 lacks `Shared`. Format 1 ends with `Served`, and all its
+//! The number of the format is the feature level of the state. Format 2 lacks `Shared` and `LoadedScript`. Format 1 ends with `Served`, and all its
 //! deadlines are of the replicated clock; it is read as level 2.
 
 use std::collections::BTreeSet;
@@ -133,6 +133,8 @@ pub(super) enum Item {
     Bridge(BridgeMark),
     /// The shared settings.
     Shared(Box<Shared>),
+    /// A Lua script that `SCRIPT LOAD` has kept, the oldest first.
+    LoadedScript(Bytes),
 }
 
 /// How a collection is kept.
@@ -256,7 +258,8 @@ impl Snapshot {
             .chain(waits)
             .chain(self.waits.confirming().map(Item::Confirms))
             .chain(self.unconfirmed.iter().flat_map(unconfirmed_items))
-            .chain(self.scripts.bodies().cloned().map(Item::Script))
+            .chain(self.scripts.evaluated().cloned().map(Item::Script))
+            .chain(self.scripts.loaded().cloned().map(Item::LoadedScript))
             .chain(self.bridge.clone().map(Item::Bridge))
             .chain(self.session_items())
     }
@@ -423,6 +426,7 @@ impl Item {
             | Self::Scored(bytes, _)
             | Self::Member(bytes)
             | Self::Script(bytes)
+            | Self::LoadedScript(bytes)
             | Self::Block { bytes, .. }
             | Self::Group { name: bytes, .. }
             | Self::Consumer { name: bytes, .. }

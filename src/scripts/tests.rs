@@ -305,3 +305,22 @@ fn the_first_random_number_of_a_script_is_not_that_of_the_one_before() {
         (0..100).map(|_| bare.eval("return math.random(1000)")).collect();
     assert!(drawn.len() > 80, "{drawn:?}");
 }
+
+#[test]
+fn generated_scripts_evict_neither_one_in_use_nor_a_loaded_one() {
+    let name = |body: &[u8]| crate::command::script::ScriptName::of(body).to_string();
+    let (used, idle) = (name(b"return 1"), name(b"return 2"));
+    // Below level 3, a loaded script is like any other.
+    for (make, idle_is_kept) in [(Keyspace::new as fn(_) -> _, 1), (Keyspace::at_start_of_log, 0)] {
+        let mut bare = Bare::new();
+        bare.keyspace = make(keyspace::Limits::default());
+        bare.eval("return 1");
+        bare.ask(&[b"script", b"load", b"return 2"]);
+        for number in 0..70 {
+            bare.eval(&format!("return {number} --{}", "x".repeat(512 * 1024)));
+            assert_eq!(show(&bare.ask(&[b"evalsha", used.as_bytes(), b"0"])), ":1", "{number}");
+        }
+        let exists = bare.ask(&[b"script", b"exists", idle.as_bytes()]);
+        assert_eq!(exists, Reply::Array(vec![Reply::Integer(idle_is_kept)]));
+    }
+}
