@@ -35,6 +35,7 @@ const COMMANDS: &[&str] = &[
     "@end-wait",
     "@exchange",
     "@loaded",
+    "@publish",
     "@ran",
     "@release",
     "@restore",
@@ -117,6 +118,11 @@ fn exchange() -> BoundCommand {
     BoundCommand::Exchange { key: "h".into(), fields: vec![one("f", Some("w")), one("g", None)] }
 }
 
+fn publish() -> Command {
+    let message = Message { is_sharded: true, channel: "c".into(), payload: "p".into() };
+    Command::Publish(super::PublishCommand::Send(message))
+}
+
 fn ran() -> Command {
     let command = Written(command("INCR n"));
     let write = Write { after: 2, database: 3, binding: Binding::Client(5), command };
@@ -162,6 +168,30 @@ const fn set_unix_time() -> Action {
     Action::SetUnixTime { offset: UnixOffset::from_millis(-3_600_000) }
 }
 
+fn errors() -> Vec<Reply> {
+    let errors = [
+        Error::WrongType,
+        Error::WrongArity("get".to_owned()),
+        Error::Syntax,
+        Error::NotInteger,
+        Error::NotFloat,
+        Error::HashNotInteger,
+        Error::HashNotFloat,
+        Error::Overflow,
+        Error::DecrementOverflow,
+        Error::NotFinite,
+        Error::ValueNotFinite,
+        Error::InvalidExpire("set".to_owned()),
+        Error::NoSuchKey,
+        Error::IndexOutOfRange,
+        Error::NotPositive,
+        Error::DatabaseOutOfRange,
+        Error::TooLong { size: 9, limit: 8 },
+        Error::text("ERR other"),
+    ];
+    errors.map(Reply::Error).to_vec()
+}
+
 /// Values that no request of a client becomes, with their encoding.
 fn values() -> BTreeMap<&'static str, Bytes> {
     let operation = |request| Operation::new(3, command(request));
@@ -186,26 +216,6 @@ fn values() -> BTreeMap<&'static str, Bytes> {
         Reply::Pairs(vec![bulk("f"), bulk("v")]),
         Reply::Blocked(WaitId { session, number: 5 }),
     ];
-    let errors = [
-        Error::WrongType,
-        Error::WrongArity("get".to_owned()),
-        Error::Syntax,
-        Error::NotInteger,
-        Error::NotFloat,
-        Error::HashNotInteger,
-        Error::HashNotFloat,
-        Error::Overflow,
-        Error::DecrementOverflow,
-        Error::NotFinite,
-        Error::ValueNotFinite,
-        Error::InvalidExpire("set".to_owned()),
-        Error::NoSuchKey,
-        Error::IndexOutOfRange,
-        Error::NotPositive,
-        Error::DatabaseOutOfRange,
-        Error::TooLong { size: 9, limit: 8 },
-        Error::text("ERR other"),
-    ];
     BTreeMap::from([
         ("@open", entry(open())),
         (
@@ -221,6 +231,7 @@ fn values() -> BTreeMap<&'static str, Bytes> {
         ("@set-field", codec::encode(&Command::Bound(set_field()))),
         ("@exchange", codec::encode(&Command::Bound(exchange()))),
         ("@loaded", codec::encode(&Command::Script(ScriptCommand::Loaded { body: "x".into() }))),
+        ("@publish", codec::encode(&publish())),
         ("@ran", codec::encode(&ran())),
         ("@restore", codec::encode(&Command::Key(restore().remove(0)))),
         ("@restored", codec::encode(&restore())),
@@ -231,7 +242,7 @@ fn values() -> BTreeMap<&'static str, Bytes> {
         ("@replies", codec::encode(&Reply::Array(replies))),
         ("@scores", codec::encode(&Reply::Pairs(vec![bulk("m"), Reply::Double(-2.5)]))),
         ("@streams", codec::encode(&Reply::Keyed(vec![bulk("s"), Reply::Array(Vec::new())]))),
-        ("@errors", codec::encode(&errors.map(Reply::Error).to_vec())),
+        ("@errors", codec::encode(&errors())),
     ])
 }
 

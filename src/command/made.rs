@@ -88,6 +88,7 @@ fn made(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
         | Command::Bound(_)
         | Command::Bridge(_)
         | Command::Cluster(_)
+        | Command::Publish(_)
         | Command::Script(_) => None,
     };
     (one, &[])

@@ -28,6 +28,7 @@ pub mod list;
 mod list_parse;
 pub mod made;
 pub mod number;
+pub mod publish;
 pub mod random;
 pub mod reply;
 pub mod scan;
@@ -66,6 +67,7 @@ pub use self::inspect::InspectCommand;
 pub use self::key::KeyCommand;
 pub use self::level::Level;
 pub use self::list::ListCommand;
+pub use self::publish::PublishCommand;
 pub use self::reply::{Error, Reply};
 pub use self::script::ScriptCommand;
 pub use self::set::SetCommand;
@@ -113,6 +115,8 @@ pub enum Command {
     Bridge(Box<bridge::BridgeMark>),
     /// The shared settings and the feature level.
     Cluster(ClusterCommand),
+    /// Messages that follow the order of the log.
+    Publish(PublishCommand),
 }
 
 impl From<HashCommand> for Command {
@@ -201,7 +205,7 @@ impl Command {
             Self::Bits(command) => command.is_write(),
             Self::Sort(command) => command.is_write(),
             Self::Stream(command) => command.is_write(),
-            Self::Bridge(_) | Self::Cluster(_) => true,
+            Self::Bridge(_) | Self::Cluster(_) | Self::Publish(_) => true,
         }
     }
 
@@ -211,6 +215,7 @@ impl Command {
         match self {
             Self::Cluster(command) => command.level(),
             Self::Script(command) => command.level(),
+            Self::Publish(_) => Level::V0_3,
             Self::String(_)
             | Self::Counter(_)
             | Self::Key(_)

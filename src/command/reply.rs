@@ -43,13 +43,13 @@ pub enum Reply {
     Text(String),
     /// True or false; 1 or 0 in RESP2. Only scripts reply with it.
     Boolean(bool),
-    /// The reply of a script that has published messages: the node that was asked sends them before it replies.
+    /// The reply of a script that has published messages below level 3: the node that was asked sends them before it replies.
     Published(Vec<Message>, Box<Self>),
     /// Keys and values in turn; an array of pairs in RESP2, a map in RESP3 (`XREAD`).
     Keyed(Vec<Self>),
 }
 
-/// A message that a script has published.
+/// A message that a script or a transaction has published.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Message {
     /// Whether its channel is a shard channel.

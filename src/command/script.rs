@@ -14,8 +14,8 @@ use super::reply::{Error, Reply};
 use super::table::{Rows, Spec};
 use super::{
     BitCommand, BoundCommand, Command, CounterCommand, DatabaseCommand, ExpireCommand, HashCommand,
-    InspectCommand, KeyCommand, Level, ListCommand, SetCommand, SortCommand, SortedSetCommand,
-    StreamCommand, StringCommand,
+    InspectCommand, KeyCommand, Level, ListCommand, PublishCommand, SetCommand, SortCommand,
+    SortedSetCommand, StreamCommand, StringCommand,
 };
 
 /// The name of a script: the SHA1 of its text.
@@ -174,7 +174,7 @@ impl Write {
 #[serde(from = "Plain")]
 pub struct Written(pub Command);
 
-/// All commands but those about scripts, with the numbers that they have in [`Command`].
+/// The commands that a script can call, with the numbers that they have in [`Command`].
 #[derive(Deserialize)]
 enum Plain {
     String(StringCommand),
@@ -192,6 +192,9 @@ enum Plain {
     Bits(BitCommand),
     Sort(SortCommand),
     Stream(StreamCommand),
+    Bridge(Never),
+    Cluster(Never),
+    Publish(PublishCommand),
 }
 
 /// What no bytes are.
@@ -212,7 +215,8 @@ impl From<Plain> for Written {
             Plain::List(command) => Command::List(command),
             Plain::Bound(command) => Command::Bound(command),
             Plain::SortedSet(command) => Command::SortedSet(command),
-            Plain::Script(never) => match never {},
+            Plain::Script(never) | Plain::Bridge(never) | Plain::Cluster(never) => match never {},
+            Plain::Publish(command) => Command::Publish(command),
             Plain::Bits(command) => Command::Bits(command),
             Plain::Sort(command) => Command::Sort(command),
             Plain::Stream(command) => Command::Stream(command),
@@ -339,6 +343,13 @@ mod tests {
             let decoded = codec::decode::<Written>(&written(plain.clone())).unwrap();
             assert_eq!(decoded, Written(plain));
         }
+        let message = super::super::reply::Message {
+            is_sharded: true,
+            channel: "c".into(),
+            payload: "p".into(),
+        };
+        let publish = Command::Publish(PublishCommand::Send(message));
+        assert_eq!(codec::decode::<Written>(&written(publish.clone())).unwrap(), Written(publish));
         let nested = written(Command::Script(ScriptCommand::Flush));
         assert!(codec::decode::<Written>(&nested).is_err());
     }

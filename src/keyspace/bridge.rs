@@ -55,6 +55,7 @@ impl Keyspace {
             command,
             Command::Script(_)
                 | Command::Cluster(_)
+                | Command::Publish(_)
                 | Command::Bound(BoundCommand::Release { .. })
                 | Command::List(ListCommand::EndWait { .. } | ListCommand::Settle { .. })
         );

@@ -124,6 +124,7 @@ impl Reader<'_> {
             Command::Bound(BoundCommand::SetField { .. })
             | Command::Bridge(_)
             | Command::Cluster(_)
+            | Command::Publish(_)
             | Command::Inspect(_)
             | Command::Counter(_)
             | Command::Expire(_)

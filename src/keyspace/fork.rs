@@ -29,6 +29,7 @@ impl Keyspace {
             waits: self.waits.clone(),
             unconfirmed: self.unconfirmed.clone(),
             scripts: self.scripts.clone(),
+            messages: self.messages,
             bridge: self.bridge.clone(),
             notifications: Notifications::default(),
             removed: Removed::default(),

@@ -41,6 +41,7 @@ mod key;
 mod lag;
 mod lcs;
 mod list;
+mod messages;
 mod notifications;
 mod random;
 mod ranks;
@@ -96,6 +97,7 @@ use self::deletions::Deletions;
 pub use self::grown::Grown;
 use self::interpreter::Rehearsal;
 pub use self::interpreter::{Calls, Interpreter, ScriptLimits, Stopped};
+pub(crate) use self::messages::{MessageCount, Published};
 use self::notifications::Notifications;
 pub use self::notifications::{Flags, Notification, UnknownFlag, What};
 pub use self::read::Seen;
@@ -152,6 +154,7 @@ pub struct Keyspace {
     waits: Waits,
     unconfirmed: AllUnconfirmed,
     scripts: ScriptStore,
+    messages: MessageCount,
     bridge: Option<BridgeMark>,
     /// What is told of the entry that is applied now. No part of the state.
     notifications: Notifications,
@@ -269,6 +272,7 @@ impl Keyspace {
             waits: Waits::default(),
             unconfirmed: AllUnconfirmed::new(),
             scripts: ScriptStore::default(),
+            messages: MessageCount::default(),
             bridge: None,
             notifications: Notifications::default(),
             removed: Removed::default(),
@@ -344,6 +348,7 @@ impl Keyspace {
 
     fn apply_with(&mut self, index: u64, entry: &Entry, effects: &mut Effects) -> Outcome {
         self.now = self.now.max(entry.at);
+        self.take_published();
         (self.removed, self.grown, self.elements) = (Removed::default(), Grown::default(), 0);
         self.remove_due();
         let event = match &entry.action {
@@ -418,6 +423,7 @@ impl Keyspace {
     /// would wait replies as if its time had run out. What it notes waits for [`Keyspace::take_notifications`].
     pub fn apply_request(&mut self, at: Timestamp, request: &Request) -> Reply {
         self.now = self.now.max(at);
+        self.take_published();
         (self.removed, self.grown, self.elements) = (Removed::default(), Grown::default(), 0);
         self.remove_due();
         self.request(None, request, &mut Effects::default())

@@ -11,7 +11,8 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{Left, Taken, TakenWhat};
+use super::{Left, Published, Taken, TakenWhat};
+use crate::command::reply::Message;
 
 /// Which events are told, and on which channels: the letters of Redis' `notify-keyspace-events`.
 ///
@@ -309,6 +310,7 @@ pub(super) struct Notifications {
     /// What is noted; nothing when no channel would tell it.
     flags: Flags,
     noted: Vec<Notification>,
+    published: Vec<Published>,
 }
 
 impl Notifications {
@@ -357,6 +359,15 @@ impl Notifications {
                 }
             }
         }
+    }
+
+    /// Notes a message, behind the events so far.
+    pub(super) fn publish(&mut self, message: Message) {
+        self.published.push(Published { after: self.noted.len(), message });
+    }
+
+    pub(super) fn take_published(&mut self) -> Vec<Published> {
+        std::mem::take(&mut self.published)
     }
 
     /// Takes what was noted.

@@ -21,7 +21,7 @@ use crate::command::reply::Message;
 use crate::command::script::{Ran, Run, ScriptName, Write, Written, no_script};
 use crate::command::table::{self, Spec};
 use crate::command::{
-    Action, Command, Entry, Error, Level, Operation, Reply, Request, ScriptCommand,
+    Action, Command, Entry, Error, Level, Operation, PublishCommand, Reply, Request, ScriptCommand,
 };
 use crate::ids::SessionId;
 use crate::time::Timestamp;
@@ -289,6 +289,11 @@ impl Calls for Called<'_> {
         if spec.has("noscript") {
             return Ok(refused("ERR This Redis command is not allowed from script"));
         }
+        if let ("publish" | "spublish", [_, channel, payload]) = (spec.name, words) {
+            let (channel, payload) = (channel.clone(), payload.clone());
+            let message = Message { is_sharded: spec.name == "spublish", channel, payload };
+            return self.publish(message, words);
+        }
         if spec.parse.is_none() {
             return Ok(self.call_door(spec, words));
         }
@@ -307,6 +312,23 @@ impl Calls for Called<'_> {
         if let Some(error) = self.keyspace.refusal_of_level(&command) {
             return Ok(error.into());
         }
+        self.execute(command, words)
+    }
+}
+
+impl Called<'_> {
+    fn publish(&mut self, message: Message, words: &[Bytes]) -> Result<Reply, Stopped> {
+        if self.is_read_only || self.keyspace.level >= Level::V0_3 {
+            return self.execute(Command::Publish(PublishCommand::Send(message)), words);
+        }
+        // The node that was asked sends it when the script has taken effect.
+        self.messages.push(message);
+        self.count(words)?;
+        Ok(Reply::Integer(0))
+    }
+
+    /// Applies a command, and notes it if it writes.
+    fn execute(&mut self, command: Command, words: &[Bytes]) -> Result<Reply, Stopped> {
         let is_write = command.is_write();
         if is_write && self.is_read_only {
             return Ok(refused("ERR Write commands are not allowed from read-only scripts."));
@@ -325,9 +347,7 @@ impl Calls for Called<'_> {
         }
         Ok(reply)
     }
-}
 
-impl Called<'_> {
     fn count(&mut self, words: &[Bytes]) -> Result<(), Stopped> {
         self.bytes = words.iter().map(Bytes::len).fold(self.bytes, usize::saturating_add);
         let limit = self.limits.bytes_max;
@@ -354,16 +374,6 @@ impl Called<'_> {
                 let millis = clocks.instant(Deadline::Steady(self.keyspace.now)).as_millis();
                 let text = |number: u64| Reply::Bulk(number.to_string().into());
                 Reply::Array(vec![text(millis / 1_000), text(millis % 1_000 * 1_000)])
-            }
-            ("publish" | "spublish", _) if self.is_read_only => {
-                refused("ERR Write commands are not allowed from read-only scripts.")
-            }
-            ("publish" | "spublish", [_, channel, payload]) => {
-                let (channel, payload) = (channel.clone(), payload.clone());
-                let is_sharded = spec.name == "spublish";
-                self.messages.push(Message { is_sharded, channel, payload });
-                // It is sent when the script has taken effect.
-                Reply::Integer(0)
             }
             _ => refused("ERR This Redis command is not allowed from script"),
         }

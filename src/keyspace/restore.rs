@@ -280,6 +280,7 @@ impl Restore {
             Item::Until => self.is_until = true,
             Item::Bridge(mark) => self.keyspace.bridge = Some(mark),
             Item::Script(body) => self.keyspace.scripts.keep(body),
+            Item::Messages(count) => self.keyspace.messages = count,
             Item::LoadedScript(body) => self.keyspace.scripts.load(body),
             Item::Part(part) => self.open = Open::Part { part, bytes: BytesMut::new() },
             Item::Session { id, node, placement, nonce, last } => {

@@ -12,12 +12,12 @@
 //!          or those of a stream are History Block* (Group (Consumer Pending*)*)*
 //!          Part Deletions Piece*   Part Waits Piece*   Confirms*
 //!          (Until? (Unconfirmed Member+ | UnconfirmedSorted HeldMember+))*
-//!          Script* LoadedScript* Bridge?
+//!          Script* LoadedScript* Messages? Bridge?
 //!          (Session (Batch Reply*)* Served*)*
 //! last     End with the number of chunks and items before it and the digest of those chunks
 //! ```
 //!
-//! The number of the format is the feature level of the state. Format 2 lacks `Shared` and `LoadedScript`. Format 1 ends with `Served`, and all its
+//! The number of the format is the feature level of the state. Format 2 lacks `Shared`, `LoadedScript` and `Messages`. Format 1 ends with `Served`, and all its
 //! deadlines are of the replicated clock; it is read as level 2.
 
 use std::collections::BTreeSet;
@@ -38,7 +38,7 @@ use super::text::Text;
 use super::unconfirmed::{AllUnconfirmed, Held, HeldMember, Unconfirmed};
 use super::value::{Record, Set, Value};
 use super::wait::Waits;
-use super::{Keyspace, Owner, Shared};
+use super::{Keyspace, MessageCount, Owner, Shared};
 use crate::codec;
 use crate::command::bridge::BridgeMark;
 use crate::command::list::End;
@@ -135,6 +135,8 @@ pub(super) enum Item {
     Shared(Box<Shared>),
     /// A Lua script that `SCRIPT LOAD` has kept, the oldest first.
     LoadedScript(Bytes),
+    /// How many messages the log has had, if any.
+    Messages(MessageCount),
 }
 
 /// How a collection is kept.
@@ -168,6 +170,7 @@ pub struct Snapshot {
     waits: Waits,
     unconfirmed: AllUnconfirmed,
     pub(super) scripts: ScriptStore,
+    messages: MessageCount,
     bridge: Option<BridgeMark>,
     sessions: Sessions,
 }
@@ -191,6 +194,7 @@ impl Keyspace {
             waits: self.waits.clone(),
             unconfirmed: self.unconfirmed.clone(),
             scripts: self.scripts.clone(),
+            messages: self.messages,
             bridge: self.bridge.clone(),
             sessions: self.sessions.clone(),
         }
@@ -260,6 +264,7 @@ impl Snapshot {
             .chain(self.unconfirmed.iter().flat_map(unconfirmed_items))
             .chain(self.scripts.evaluated().cloned().map(Item::Script))
             .chain(self.scripts.loaded().cloned().map(Item::LoadedScript))
+            .chain(Some(self.messages).filter(MessageCount::is_any).map(Item::Messages))
             .chain(self.bridge.clone().map(Item::Bridge))
             .chain(self.session_items())
     }
@@ -454,6 +459,7 @@ impl Item {
             | Self::Until
             | Self::Bridge(_)
             | Self::Shared(_)
+            | Self::Messages(_)
             | Self::History { .. }
             | Self::Pending { .. }
             | Self::End { .. } => 0,

@@ -28,6 +28,7 @@ impl Writer<'_> {
             Command::Sort(command) => self.sort(command),
             Command::Stream(command) => self.stream(command),
             Command::Cluster(command) => self.keyspace.cluster(command),
+            Command::Publish(command) => Ok(self.keyspace.publish(command)),
             Command::Bridge(_) => Err(crate::command::Error::Syntax),
         })
     }

@@ -137,7 +137,7 @@ impl Node {
             witness,
         };
         let consensus = Consensus::start_with(parts, brought).await?;
-        let positions = Arc::new(messages::Written(consensus.progress()));
+        let positions = Arc::new(messages::Written::of(&consensus));
         let pubsub = PubSub::start(config.pubsub.clone(), transport.clone(), generation, positions);
         let node = Self(Arc::new(Inner {
             id,

@@ -3,18 +3,25 @@
 //! Owns nothing but the step from the node's API to pub/sub. Invariant: a subscription is made only on a node that every
 //! other node publishes to.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 
 use super::Node;
-use crate::consensus::Progress;
+use crate::consensus::{Consensus, Notifications, Progress};
 use crate::pubsub::{Draft, Error, Kind, Positions, PubSub, RequestError, Responder, Subscriber};
 
 /// Tells pub/sub how far consensus has come.
 #[derive(Debug)]
-pub(super) struct Written(pub(super) Progress);
+pub(super) struct Written(Progress, Arc<Notifications>);
+
+impl Written {
+    pub(super) fn of(consensus: &Consensus) -> Self {
+        Self(consensus.progress(), Arc::clone(consensus.notifications()))
+    }
+}
 
 impl Positions for Written {
     fn written(&self) -> u64 {
@@ -27,6 +34,13 @@ impl Positions for Written {
 
     fn reached(&self, position: u64) -> BoxFuture<'_, ()> {
         Box::pin(self.0.reached(position))
+    }
+
+    fn announced(&self, position: u64) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            self.0.reached(position).await;
+            self.1.delivered().await;
+        })
     }
 }
 

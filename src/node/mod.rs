@@ -24,6 +24,8 @@ mod gossip;
 #[cfg(test)]
 mod jobs_tests;
 mod lifecycle;
+#[cfg(test)]
+mod logged_message_tests;
 mod messages;
 pub mod meter;
 mod notify;

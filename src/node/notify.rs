@@ -1,4 +1,4 @@
-//! Keyspace notifications: gives the listeners of this node what was noted of the entries that it has applied.
+//! Gives the listeners of this node the keyspace notifications and the messages of the entries that it has applied.
 //!
 //! Owns the two channels of an event and the task that publishes on them. What is an event, and its name, stands in
 //! `keyspace`. Invariant: nothing of it goes to other nodes, each of which tells its own listeners.
@@ -14,10 +14,11 @@ use crate::keyspace::{Flags, Notification};
 const PREFIXES: [&[u8]; 2] = [b"__keyspace@", b"__keyevent@"];
 
 impl Node {
-    /// Begins to give keyspace notifications: this node has caught up.
+    /// Begins to give keyspace notifications and the messages of entries: this node has caught up.
     pub(super) fn begin_notifying(&self) {
         let mut is_notifying = self.0.is_notifying.lock();
         *is_notifying = true;
+        self.consensus().notifications().want_messages();
         self.consensus().notifications().set_flags(self.notify_flags());
     }
 
@@ -39,6 +40,19 @@ pub(super) async fn run(node: Node) {
                     node.announce(flags, notification);
                     tokio::task::coop::consume_budget().await;
                 }
+            }
+            Told::Published { index, is_own, messages } => {
+                for message in messages {
+                    let draft = super::scripted::draft(message);
+                    if let Err(error) = node.0.pubsub.announce_logged(&draft, index, is_own) {
+                        tracing::warn!(%error, "a message of a script was not delivered");
+                    }
+                    tokio::task::coop::consume_budget().await;
+                }
+            }
+            Told::MessagesLost { count } => {
+                tracing::warn!(?count, "messages of scripts or transactions were not delivered");
+                node.0.pubsub.announce_logged_lost(count);
             }
             Told::Lost { count } => {
                 node.0.pubsub.announce_lost(&PREFIXES, count);

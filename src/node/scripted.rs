@@ -1,15 +1,25 @@
 //! The messages that scripts publish.
 //!
-//! Owns sending them once the script has taken effect, from the node that was asked. Invariant: who gets such a message finds what the
-//! script had written before it.
+//! Owns what the node that was asked does for them. From level 3 on they belong to their log entry, and `notify.rs` delivers them; below,
+//! this node sends them. Invariant: what a caller publishes after the reply comes behind them.
 
 use super::Node;
-use crate::command::Reply;
 use crate::command::reply::Message;
+use crate::command::{Level, Reply};
 use crate::consensus::ScriptSettings;
 use crate::pubsub::{Draft, Kind};
 
+pub(super) fn draft(message: Message) -> Draft {
+    let kind = if message.is_sharded { Kind::Sharded } else { Kind::Channel };
+    Draft { kind, channel: message.channel, payload: message.payload }
+}
+
 impl Node {
+    /// Tells whether messages can be put into the log without raising the feature level.
+    pub(crate) fn logs_messages(&self) -> bool {
+        self.consensus().with_state(|state| state.level() >= Level::V0_3)
+    }
+
     /// Says what scripts may use while this node leads.
     pub(super) fn limit_scripts(&self) {
         let config = self.config();
@@ -25,13 +35,9 @@ impl Node {
 
     /// Sends what scripts have published, and leaves their replies.
     pub(super) async fn publish_scripted(&self, replies: &mut [Reply]) {
+        self.consensus().notifications().delivered().await;
         for reply in replies {
             if let Reply::Published(messages, inner) = reply {
-                let draft = |message: Message| Draft {
-                    kind: if message.is_sharded { Kind::Sharded } else { Kind::Channel },
-                    channel: message.channel,
-                    payload: message.payload,
-                };
                 let drafts: Vec<_> = std::mem::take(messages).into_iter().map(draft).collect();
                 *reply = std::mem::replace(&mut **inner, Reply::Nil);
                 self.ready().await;

@@ -5,9 +5,41 @@
 use bytes::Bytes;
 
 use super::deliver::Post;
-use super::{Cause, Kind, PubSub};
+use super::{Cause, Draft, Error, Kind, PubSub};
 
 impl PubSub {
+    /// Gives a message of the log entry at `position` to the listeners of this node. If this node was asked for the entry, what it
+    /// publishes from now on stays behind that message on other nodes too.
+    pub(crate) fn announce_logged(
+        &self,
+        draft: &Draft,
+        position: u64,
+        is_own: bool,
+    ) -> Result<(), Error> {
+        let Draft { kind, channel, payload } = draft;
+        if let Err(error) = self.check(draft) {
+            self.announce_logged_lost(Some(1));
+            return Err(error);
+        }
+        let mut state = self.hub().state();
+        if is_own {
+            state.logged = position;
+        }
+        state.deliver(*kind, Post { channel, payload, position });
+        Ok(())
+    }
+
+    /// Lets each subscriber of this node know that messages of log entries are missing.
+    pub(crate) fn announce_logged_lost(&self, count: Option<u64>) {
+        let state = self.hub().state();
+        state.table.listening().for_each(|listener| listener.queue.lost(Cause::Links, count));
+    }
+
+    /// Refuses a message that is too large.
+    pub(crate) fn check(&self, draft: &Draft) -> Result<(), Error> {
+        self.hub().check(&draft.channel, &draft.payload)
+    }
+
     /// Gives a message to the listeners of this node alone; gives how many subscriptions it reached.
     pub fn announce(&self, channel: &[u8], payload: Bytes) -> u64 {
         let post = Post { channel, payload: &payload, position: 0 };

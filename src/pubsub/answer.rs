@@ -33,6 +33,16 @@ impl Hub {
                 };
                 give(Answer::Counts(counts), true);
             }
+            Question::Receivers { names } => {
+                let mut counts = Vec::with_capacity(names.len());
+                for (kind, channel) in names {
+                    let mut count = 0;
+                    self.state().table.matching(*kind, channel, |_| count += 1);
+                    counts.push(count);
+                    tokio::task::coop::consume_budget().await;
+                }
+                give(Answer::Counts(counts), true);
+            }
             Question::Names { kind, pattern } => {
                 self.answer_names(*kind, pattern.as_deref(), give).await;
             }

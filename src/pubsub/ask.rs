@@ -14,6 +14,7 @@ use tokio::time::{Instant, timeout_at};
 
 use super::gather::Gathered;
 use super::hub::Hub;
+use super::interest::Name;
 use super::outbox::Outbox;
 use super::wire::{self, Answer, Control, Question};
 use super::{Error, Kind, Reach};
@@ -72,6 +73,20 @@ impl Hub {
         channels.iter().map(|name| Reach { count: count(name), is_whole }).collect()
     }
 
+    /// Gives how many subscriptions in the cluster a message to each channel reaches.
+    pub(super) async fn receivers(self: &Arc<Self>, names: Vec<Name>) -> Vec<u64> {
+        let mut counts = Vec::with_capacity(names.len());
+        for names in wire::pieces(names, |(_, channel)| channel.len()) {
+            let mut sums = vec![0_u64; names.len()];
+            for answer in self.ask(Question::Receivers { names }).await.sum {
+                let Answer::Counts(more) = answer else { continue };
+                sums.iter_mut().zip(more).for_each(|(sum, more)| *sum = sum.saturating_add(more));
+            }
+            counts.extend(sums);
+        }
+        counts
+    }
+
     /// Asks this node and every peer whose lane is up, and gives the answers that came in time. A peer that was silent the last
     /// time is asked, too, so that it is known to be back, but not waited for.
     async fn ask(self: &Arc<Self>, question: Question) -> Gathered<Vec<Answer>> {
@@ -93,9 +108,13 @@ impl Hub {
     fn begin_asking(self: &Arc<Self>, question: Question, own: Vec<Answer>) -> Asking {
         let mut state = self.state();
         let id = state.questions.next_id();
+        let logged = matches!(question, Question::Receivers { .. }).then_some(state.logged);
         let query = Control::Query { id, question };
         let (mut asked, mut is_whole) = (BTreeSet::new(), true);
-        for (peer, lane) in &state.lanes {
+        for (peer, lane) in &mut state.lanes {
+            if let Some(logged) = logged.filter(|_| lane.is_up) {
+                lane.stay_behind(logged);
+            }
             let is_asked = lane.is_up && lane.outbox.push_control(&query);
             if is_asked && lane.is_answering() {
                 asked.insert(*peer);

@@ -27,6 +27,11 @@ pub trait Positions: fmt::Debug + Send + Sync {
 
     /// Waits until [`Positions::applied`] is no less than `position`. It need not end.
     fn reached(&self, position: u64) -> BoxFuture<'_, ()>;
+
+    /// Waits until the messages of the log up to `position` are delivered here. It need not end.
+    fn announced(&self, position: u64) -> BoxFuture<'_, ()> {
+        self.reached(position)
+    }
 }
 
 /// For a process without replicated state: nothing is written, and nothing is waited for.

@@ -66,6 +66,8 @@ pub(super) struct State {
     last_number: u64,
     /// What no lane was there for is missing to those who are linked later.
     pub(super) traffic: Traffic,
+    /// The position of the last log entry in which this node has published; 0 if there is none.
+    pub(super) logged: u64,
     pub(super) is_stopped: bool,
 }
 
@@ -84,6 +86,7 @@ impl Hub {
             requests: Requests::new(&config),
             last_number: 0,
             traffic: Traffic::default(),
+            logged: 0,
             is_stopped: false,
         };
         let (state, stopped) = (Mutex::new(state), watch::Sender::new(false));

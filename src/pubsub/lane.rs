@@ -63,6 +63,8 @@ pub(super) struct PeerLane {
     /// Which stream is open, or was the last one.
     pub(super) attempt: u64,
     pub(super) number: u64,
+    /// The position of the last [`Control::Behind`].
+    behind: u64,
     /// The unreliable messages to the peer, and those that came from it.
     pub(super) datagrams: Arc<datagram::Sent>,
     pub(super) track: datagram::Track,
@@ -70,6 +72,13 @@ pub(super) struct PeerLane {
 }
 
 impl PeerLane {
+    /// Keeps what is sent from now on behind the messages of the log up to `position`.
+    pub(super) fn stay_behind(&mut self, position: u64) {
+        if self.behind != position && self.outbox.push_control(&Control::Behind { position }) {
+            self.behind = position;
+        }
+    }
+
     pub(super) fn finish(&self) {
         self.outbox.finish();
     }
@@ -121,6 +130,7 @@ impl Hub {
             outbox: Arc::clone(&outbox),
             address,
             is_up: false,
+            behind: 0,
             is_silent: false,
             is_dead: false,
             is_confirmed,
@@ -362,6 +372,7 @@ impl Hub {
             | Control::Attached { .. }
             | Control::Grafted { .. }
             | Control::Query { .. }
+            | Control::Behind { .. }
             | Control::Seek { .. } => return Err(Fault::Misplaced),
         }
         Ok(())

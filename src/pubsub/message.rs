@@ -95,7 +95,8 @@ pub enum Cause {
         publisher: NodeId,
     },
     /// As [`Cause::Link`], from several nodes, when there are too many to tell them apart, or from nodes that this one does not
-    /// know of, because it was out of the cluster while they were there.
+    /// know of, because it was out of the cluster while they were there. Also messages of scripts and transactions whose log
+    /// entries this node has skipped, or could not keep up with.
     Links,
     /// Keyspace notifications that this node did not give, because more happened at once than can wait, or because it has taken
     /// over a whole state (then nobody knows the count). They may have been of keys that this subscriber does not listen to.

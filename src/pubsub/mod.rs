@@ -280,6 +280,12 @@ impl PubSub {
         counts.iter().map(|reach| reach.count).collect()
     }
 
+    /// Gives how many subscriptions in the cluster each of these messages would reach. A peer answers once it has delivered what this
+    /// node has published through the log.
+    pub(crate) async fn receivers(&self, drafts: &[Draft]) -> Vec<u64> {
+        self.hub().receivers(drafts.iter().map(|it| (it.kind, it.channel.clone())).collect()).await
+    }
+
     /// Gives how many different patterns the cluster listens to, as [`PubSub::channels`].
     pub async fn pattern_count(&self) -> u64 {
         self.hub().names(Kind::Pattern, None).await.len() as u64

@@ -31,7 +31,7 @@ impl State {
         id: u64,
         run: &[Post<'_>],
     ) -> Gathered<Tally> {
-        let Self { interest, lanes, traffic, .. } = self;
+        let Self { interest, lanes, traffic, logged, .. } = self;
         traffic.published += run.len() as u64;
         // In the order of the lanes, and no others are there.
         let mut pruners = interest.pruners(kind, channel);
@@ -46,6 +46,7 @@ impl State {
             }
             let messages = run.iter().map(|post| (post.position, &post.payload[..]));
             let frames = frames.get_or_insert_with(|| wire::messages(kind, id, channel, messages));
+            lane.stay_behind(*logged);
             let queued = lane.outbox.push_messages(frames);
             let asked = if id != 0 && lane.is_answering() { queued } else { 0 };
             if asked > 0 {

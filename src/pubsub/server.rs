@@ -120,7 +120,7 @@ async fn serve_stream(
     let stream = hub.state().open(remote.id, hello, way_back)?;
     tracing::debug!(peer = %remote.id, ?hello, "hears its lane");
     let is_clean = false;
-    Reader { hub, remote, stream, is_clean, way_back }.run(receiver).await
+    Reader { hub, remote, stream, is_clean, way_back, stuck_at: None }.run(receiver).await
 }
 
 async fn receive_hello(receiver: &mut FrameReceiver) -> Result<Option<Hello>, Stop> {
@@ -143,6 +143,8 @@ struct FrameBatch {
     counts: Vec<(u64, u64)>,
     names: Vec<Name>,
     questions: Vec<(u64, Question)>,
+    /// The position of the log for which the following frames wait.
+    behind: Option<u64>,
 }
 
 impl FrameBatch {
@@ -162,36 +164,54 @@ struct Reader<'a> {
     /// Whether the publisher has ended it, and publishes nothing more.
     is_clean: bool,
     way_back: &'a WayBack,
+    /// What was applied here when a wait for the log ended in vain.
+    stuck_at: Option<u64>,
 }
 
 impl Reader<'_> {
     async fn run(&mut self, receiver: &mut FrameReceiver) -> Result<(), Stop> {
         while let Some(first) = receiver.receive().await? {
             let more = receiver.receive_ready(BATCH_MAX)?;
-            for (id, question) in self.take(std::iter::once(first).chain(more))? {
-                self.answer(id, &question).await;
+            let mut frames = std::iter::once(first).chain(more);
+            loop {
+                let FrameBatch { questions, behind, .. } = self.take(&mut frames)?;
+                for (id, question) in questions {
+                    self.answer(id, &question).await;
+                }
+                let Some(position) = behind else { break };
+                self.await_log(position).await;
             }
         }
         self.is_clean = true;
         Ok(())
     }
 
-    /// Takes in frames under one lock, and answers their counts together; gives the questions among them.
-    fn take(&self, frames: impl Iterator<Item = Bytes>) -> Result<Vec<(u64, Question)>, Stop> {
+    /// Waits until the messages of the log up to a position are delivered, for `causal_wait_max` at most. A node whose log stands still
+    /// waits only once.
+    async fn await_log(&mut self, position: u64) {
+        let positions = &self.hub.positions;
+        if self.stuck_at != Some(positions.applied()) {
+            let waited = timeout(self.hub.config.causal_wait_max, positions.announced(position));
+            self.stuck_at = waited.await.is_err().then(|| positions.applied());
+        }
+    }
+
+    /// Takes in frames under one lock, up to one that says to wait, and answers their counts together; gives what is left to do.
+    fn take(&self, frames: impl Iterator<Item = Bytes>) -> Result<FrameBatch, Stop> {
         let mut batch = FrameBatch::default();
         let mut state = self.hub.state();
         state.arrivals.check(self.remote.id, self.stream)?;
         let taken = self.take_frames(&mut state, frames, &mut batch);
         // What was counted as received is delivered, whatever came behind it.
         self.deliver(&mut state, &mut batch);
-        let FrameBatch { names, counts, questions, .. } = batch;
+        let (names, counts) = (std::mem::take(&mut batch.names), std::mem::take(&mut batch.counts));
         state.prune(self.remote.id, names);
         drop(state);
         if !counts.is_empty() {
             // A peer that does not read its answers gets none.
             let _full = self.way_back.answers.push_control(&Control::Counts(counts));
         }
-        taken.map(|()| questions)
+        taken.map(|()| batch)
     }
 
     fn take_frames(
@@ -214,6 +234,10 @@ impl Reader<'_> {
             match frame {
                 Frame::Control(Control::Query { id, question }) => {
                     batch.questions.push((id, question));
+                }
+                Frame::Control(Control::Behind { position }) => {
+                    batch.behind = Some(position);
+                    break;
                 }
                 Frame::Control(control) => self.take_control(state, control)?,
                 // One that is meant for an earlier stream is given up already.
@@ -281,6 +305,7 @@ impl Reader<'_> {
             }
             Control::Hello(_)
             | Control::Query { .. }
+            | Control::Behind { .. }
             | Control::Counts(_)
             | Control::Answer { .. }
             | Control::Sought { .. }

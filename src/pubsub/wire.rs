@@ -56,7 +56,7 @@ pub(super) struct Publication {
     pub(super) payload: Bytes,
 }
 
-/// What a lane carries beside messages. The publisher says the first five and the last one, the listener the others, on the
+/// What a lane carries beside messages. The publisher says the first five and the last two, the listener the others, on the
 /// way back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Control {
@@ -87,6 +87,8 @@ pub(super) enum Control {
     /// What is published from now on to the channels of that graft comes by this lane. `attempt` is that of the stream
     /// by which the graft came; on any other stream this says nothing.
     Grafted { attempt: u64, id: u64 },
+    /// What follows was published after the messages of the log up to this position. From level 3 on.
+    Behind { position: u64 },
 }
 
 /// Where a lane's stream begins.
@@ -109,6 +111,8 @@ pub(super) enum Question {
     Names { kind: Kind, pattern: Option<Bytes> },
     /// How many listen to each of these.
     Counts { kind: Kind, channels: Vec<Bytes> },
+    /// How many subscriptions a message to each of these reaches, with those by patterns. From level 3 on.
+    Receivers { names: Vec<Name> },
 }
 
 /// What it answers.
@@ -116,7 +120,7 @@ pub(super) enum Question {
 pub(super) enum Answer {
     /// To [`Question::Names`].
     Names(Vec<Bytes>),
-    /// To [`Question::Counts`], in the same order.
+    /// To [`Question::Counts`] and [`Question::Receivers`], in the same order.
     Counts(Vec<u64>),
 }
 

@@ -324,3 +324,22 @@ fn generated_scripts_evict_neither_one_in_use_nor_a_loaded_one() {
         assert_eq!(exists, Reply::Array(vec![Reply::Integer(idle_is_kept)]));
     }
 }
+
+#[test]
+fn messages_belong_to_the_entry_from_level_3_on_and_to_the_reply_below() {
+    let script = "return redis.call('publish', 'c', 'p')";
+    let mut bare = Bare::new();
+    let before = bare.keyspace.message_count();
+    assert_eq!(bare.eval(script), ":0");
+    assert_eq!(bare.keyspace.take_published().len(), 1);
+    let mut restore = keyspace::Restore::new(keyspace::Limits::default());
+    bare.keyspace.snapshot().chunks().for_each(|chunk| restore.feed(&chunk).unwrap());
+    let after = restore.finish().unwrap().message_count();
+    assert_eq!((after.since(before), before.since(after)), (Some(1), None));
+
+    bare.keyspace = Keyspace::at_start_of_log(keyspace::Limits::default());
+    assert!(bare.eval(script).starts_with("Published("));
+    assert_eq!(bare.keyspace.message_count(), before);
+    let endless = "while true do redis.call('publish', 'c', string.rep('x', 10000)) end";
+    assert!(bare.eval(endless).contains("exceeds the 1048576 bytes that are left"));
+}

@@ -90,6 +90,21 @@ pub(super) trait Backend: Discovery + Send + Sync + 'static {
     /// As [`Backend::publish`], for many: the counts of each run, and an error for each message that is refused.
     fn publish_all(&self, drafts: &[Draft]) -> Vec<Result<pubsub::Counts, pubsub::Error>>;
 
+    /// Tells whether the messages of a transaction can go into its log entry.
+    fn logs_messages(&self) -> bool {
+        false
+    }
+
+    /// Refuses a message that is too large.
+    fn check_message(&self, _draft: &Draft) -> Result<(), pubsub::Error> {
+        Ok(())
+    }
+
+    /// How many subscriptions each message would reach.
+    async fn receivers(&self, _drafts: &[Draft]) -> Vec<u64> {
+        Vec::new()
+    }
+
     /// Opens a subscriber with those limits.
     fn subscriber(&self, limits: QueueLimits) -> Subscriber;
 
@@ -181,6 +196,18 @@ impl Backend for Node {
         timeout: Duration,
     ) -> Result<Bytes, RequestError> {
         self.request(&channel, payload, timeout).await
+    }
+
+    fn logs_messages(&self) -> bool {
+        self.logs_messages()
+    }
+
+    fn check_message(&self, draft: &Draft) -> Result<(), pubsub::Error> {
+        self.pubsub().check(draft)
+    }
+
+    async fn receivers(&self, drafts: &[Draft]) -> Vec<u64> {
+        self.pubsub().receivers(drafts).await
     }
 
     fn subscriber(&self, limits: QueueLimits) -> Subscriber {

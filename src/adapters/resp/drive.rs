@@ -239,6 +239,10 @@ impl Driver {
             Ok(operation) => operation,
             Err(error) => return self.answer(Answer::Error(error.to_string()), is_silent).await,
         };
+        // Messages of the script take another way, and must not overtake those before it.
+        if !self.batch.drafts.is_empty() && matches!(operation.command, Command::Script(_)) {
+            self.flush().await?;
+        }
         if operation.command.is_blocking() {
             return Box::pin(self.block(operation, verbatim, is_silent)).await;
         }

@@ -5,12 +5,15 @@
 
 use bytes::Bytes;
 
+use super::backend::Backend;
 use super::binding::{Binder, choice};
-use super::commands::Row;
+use super::commands::{Row, Run};
 use crate::bridge::Verbatim;
 use crate::command::arguments::parse_integer;
 use crate::command::entry::DATABASES;
-use crate::command::{Command, Error, Request, Watched};
+use crate::command::reply::Message;
+use crate::command::{Command, Error, Operation, PublishCommand, Request, Watched};
+use crate::pubsub::{Draft, Kind};
 
 /// The commands since MULTI.
 #[derive(Default)]
@@ -29,12 +32,16 @@ pub(super) enum Queued {
     Refused(Error),
     /// For the door.
     Door(&'static Row, Vec<Bytes>),
+    /// A message for the transaction's log entry.
+    Message(Draft),
 }
 
 /// What stands in one place of EXEC's array.
 pub(super) enum Slot {
     /// The node's next reply.
     Node,
+    /// The count of the next message, in place of the node's next reply.
+    Count,
     /// An error.
     Refused(Error),
     /// What the door answers.
@@ -58,8 +65,43 @@ impl Transaction {
         self.queued.iter().any(|queued| match queued {
             Queued::Command(command, _) => command.is_write(),
             Queued::Refused(_) => false,
+            Queued::Message(_) => true,
             Queued::Door(row, _) => matches!(row.name, "publish" | "spublish"),
         })
+    }
+
+    /// Makes its messages part of its log entry, if it has one and the cluster can do that; gives them. A transaction that subscribes
+    /// or unsubscribes keeps its messages, because their order with those commands decides who gets them.
+    pub(super) fn log_messages(&mut self, is_watched: bool, backend: &dyn Backend) -> Vec<Draft> {
+        let (mut is_logged, mut publishes) = (is_watched, false);
+        for queued in &self.queued {
+            match queued {
+                Queued::Command(command, _) => is_logged |= command.is_write(),
+                Queued::Door(row, _) if row.name.ends_with("subscribe") => return Vec::new(),
+                Queued::Door(row, _) => publishes |= matches!(row.run, Run::Publish(_)),
+                Queued::Refused(_) | Queued::Message(_) => {}
+            }
+        }
+        let mut drafts = Vec::new();
+        if !is_logged || !publishes || !backend.logs_messages() {
+            return drafts;
+        }
+        for queued in &mut self.queued {
+            if let Queued::Door(Row { run: Run::Publish(kind), .. }, words) = queued
+                && let [_, channel, payload] = &words[..]
+            {
+                let draft =
+                    Draft { kind: *kind, channel: channel.clone(), payload: payload.clone() };
+                *queued = match backend.check_message(&draft) {
+                    Ok(()) => {
+                        drafts.push(draft.clone());
+                        Queued::Message(draft)
+                    }
+                    Err(error) => Queued::Refused(Error::Text(format!("ERR {error}").into())),
+                };
+            }
+        }
+        drafts
     }
 
     pub(super) const fn is_refused(&self) -> bool {
@@ -130,6 +172,12 @@ impl Transaction {
                     }
                 }
                 Queued::Refused(error) => Slot::Refused(error),
+                Queued::Message(Draft { kind, channel, payload }) => {
+                    let message = Message { is_sharded: kind == Kind::Sharded, channel, payload };
+                    let command = Command::Publish(PublishCommand::Send(message));
+                    operations.push(Operation::new(database, command));
+                    Slot::Count
+                }
                 Queued::Door(row, words) => {
                     // A SELECT or QUORATE.BIND in between counts for what follows it.
                     if row.name == "select" {

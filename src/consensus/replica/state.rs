@@ -24,7 +24,7 @@ use crate::consensus::session::pending::Pending;
 use crate::consensus::session::readers::Readers;
 use crate::ids::{NodeId, Placement, SessionId};
 use crate::keyspace::{
-    Answer, Event, Flags, Grown, Keyspace, Limits, Outcome, Removed, Seen, Snapshot,
+    Answer, Event, Flags, Grown, Keyspace, Limits, Outcome, Published, Removed, Seen, Snapshot,
 };
 use crate::time::{Timestamp, UnixOffset};
 
@@ -54,6 +54,7 @@ struct Done {
     deed: Option<Deed>,
     removed: Removed,
     grown: Grown,
+    published: Vec<Published>,
     offset: Option<UnixOffset>,
     /// Whether the level or the shared settings have changed.
     is_reconfigured: bool,
@@ -210,12 +211,14 @@ impl State {
         let is_reconfigured = configured != (keyspace.level(), keyspace.shared());
         let deed = before.map(|before| witness::deed(entry, &outcome, before, keyspace));
         let (removed, grown) = (keyspace.take_removed(), keyspace.take_grown());
-        Done { flags, outcome, deed, removed, grown, offset: keyspace.offset(), is_reconfigured }
+        let (published, offset) = (keyspace.take_published(), keyspace.offset());
+        Done { flags, outcome, deed, removed, grown, published, offset, is_reconfigured }
     }
 
     /// Tells all who wait for it what an entry did.
     fn tell(&self, id: LogId, done: Done) -> Option<Deed> {
-        let Done { flags, mut outcome, deed, removed, grown, offset, is_reconfigured } = done;
+        let Done { flags, mut outcome, deed, removed, grown, published, offset, is_reconfigured } =
+            done;
         if is_reconfigured {
             self.follow_keyspace();
         }
@@ -224,7 +227,13 @@ impl State {
         if removed.is_large() {
             self.background.put(removed);
         }
-        if !outcome.notifications.is_empty() {
+        if !published.is_empty() {
+            let own = self.pending.session();
+            let is_own =
+                matches!(outcome.event, Event::Replied { session, .. } if own == Some(session));
+            let noted = std::mem::take(&mut outcome.notifications);
+            self.notifications.put_with_messages(flags, noted, published, id.index(), is_own);
+        } else if !outcome.notifications.is_empty() {
             self.notifications.put(flags, std::mem::take(&mut outcome.notifications));
         }
         let changes_sessions =
@@ -295,6 +304,8 @@ impl State {
         let index = meta.last_log_id.map_or(0, |id| id.index());
         let before = self.replace(keyspace, |recorder| recorder.replaced(index));
         self.notifications.lose();
+        self.notifications
+            .lose_messages(self.with(Keyspace::message_count).since(before.message_count()));
         self.readers.wake(&Grown { is_any: true, ..Grown::default() });
         self.pending.settle_snapshot(index, &before, &self.keyspace.read());
         self.background.put(before);

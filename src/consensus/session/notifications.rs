@@ -1,23 +1,27 @@
-//! Keyspace notifications on their way from the applied entries to the node.
+//! Keyspace notifications and the messages of scripts and transactions, on their way from the applied entries to the node.
 //!
 //! Owns the flags that the entries are applied with, and the bounded queue. Tells nobody. Invariants: putting never waits; an
 //! entry's notifications are queued before anybody hears its replies, all of them or none; what is missing stands as a loss in
 //! its place.
 
 use std::collections::VecDeque;
-use std::sync::atomic::{AtomicU16, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 
-use crate::keyspace::{Flags, Notification};
+use crate::command::reply::Message;
+use crate::keyspace::{Flags, Notification, Published};
 
 /// How many notifications may wait.
 const WAITING_MAX: usize = 256 * 1024;
 /// How many bytes their keys may have.
 const BYTES_MAX: usize = 32 * 1024 * 1024;
 
-/// What the node must tell the listeners of keyspace notifications.
+/// From so many bytes of waiting messages on, those of further entries are lost.
+const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// What the node must tell its listeners.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Told {
     /// This happened, in this order.
@@ -32,6 +36,24 @@ pub enum Told {
         /// How many.
         count: Option<u64>,
     },
+    /// Scripts or transactions of one entry have published this.
+    Published {
+        /// The index of the entry.
+        index: u64,
+        /// Whether this node was asked for them.
+        is_own: bool,
+        /// The messages in their order.
+        messages: Vec<Message>,
+    },
+    /// Such messages are missing here.
+    MessagesLost {
+        /// How many, if that is known.
+        count: Option<u64>,
+    },
+}
+
+fn weight(message: &Message) -> usize {
+    size_of::<Told>().saturating_add(message.channel.len()).saturating_add(message.payload.len())
 }
 
 #[derive(Debug, Default)]
@@ -39,6 +61,9 @@ struct Waiting {
     queue: VecDeque<Told>,
     notifications: usize,
     bytes: usize,
+    message_bytes: usize,
+    /// How many [`Told::Published`] were taken.
+    taken: u64,
     is_closed: bool,
 }
 
@@ -49,6 +74,11 @@ pub struct Notifications {
     flags: AtomicU16,
     waiting: Mutex<Waiting>,
     changed: Notify,
+    /// Whether messages are wanted. Those that a node catches up with at its start are not.
+    wants_messages: AtomicBool,
+    /// How many [`Told::Published`] were put, and how many of them are delivered.
+    published: AtomicU64,
+    delivered: watch::Sender<u64>,
 }
 
 impl Notifications {
@@ -83,6 +113,74 @@ impl Notifications {
         self.changed.notify_one();
     }
 
+    /// Wants the messages of the entries that are applied from now on.
+    pub(crate) fn want_messages(&self) {
+        self.wants_messages.store(true, Ordering::SeqCst);
+    }
+
+    /// Puts the messages of an entry at the end, each in its place among the notifications.
+    pub(crate) fn put_with_messages(
+        &self,
+        flags: Flags,
+        notifications: Vec<Notification>,
+        published: Vec<Published>,
+        index: u64,
+        is_own: bool,
+    ) {
+        if !self.wants_messages.load(Ordering::SeqCst) {
+            return self.put(flags, notifications);
+        }
+        if self.waiting.lock().message_bytes >= MESSAGE_BYTES_MAX {
+            self.put(flags, notifications);
+            return self.lose_messages(Some(published.len() as u64));
+        }
+        let (mut notifications, mut given) = (notifications.into_iter(), 0);
+        let mut published = published.into_iter().peekable();
+        while let Some(after) = published.peek().map(|next| next.after) {
+            self.put(flags, notifications.by_ref().take(after.saturating_sub(given)).collect());
+            given = after;
+            let run = std::iter::from_fn(|| published.next_if(|next| next.after == after));
+            let messages: Vec<_> = run.map(|published| published.message).collect();
+            let mut waiting = self.waiting.lock();
+            waiting.message_bytes =
+                messages.iter().map(weight).fold(waiting.message_bytes, usize::saturating_add);
+            waiting.queue.push_back(Told::Published { index, is_own, messages });
+            self.published.fetch_add(1, Ordering::SeqCst);
+        }
+        self.put(flags, notifications.collect());
+        self.changed.notify_one();
+    }
+
+    /// Notes that messages are missing up to here.
+    pub(crate) fn lose_messages(&self, more: Option<u64>) {
+        if more == Some(0) || !self.wants_messages.load(Ordering::SeqCst) {
+            return;
+        }
+        let mut waiting = self.waiting.lock();
+        // Losses of both kinds in turn must not make the queue grow.
+        let is_loss =
+            |told: &&mut Told| matches!(told, Told::Lost { .. } | Told::MessagesLost { .. });
+        let mut last = waiting.queue.iter_mut().rev().take_while(is_loss);
+        if let Some(Told::MessagesLost { count }) =
+            last.find(|told| matches!(told, Told::MessagesLost { .. }))
+        {
+            *count = count.zip(more).map(|(count, more)| count.saturating_add(more));
+        } else {
+            waiting.queue.push_back(Told::MessagesLost { count: more });
+        }
+        self.changed.notify_one();
+    }
+
+    /// Waits until the messages of all entries that are applied by now are delivered, or consensus has stopped.
+    pub(crate) async fn delivered(&self) {
+        let published = self.published.load(Ordering::SeqCst);
+        if published > 0 && *self.delivered.borrow() < published {
+            // The sender lives as long as this.
+            let _delivered =
+                self.delivered.subscribe().wait_for(|it| *it >= published).await.is_ok();
+        }
+    }
+
     /// Notes that nobody knows what has happened up to here, if anybody would be told.
     pub(crate) fn lose(&self) {
         if self.flags().is_any() {
@@ -94,14 +192,18 @@ impl Notifications {
     /// Ends [`Notifications::next`].
     pub(crate) fn close(&self) {
         self.waiting.lock().is_closed = true;
+        self.delivered.send_replace(u64::MAX);
         self.changed.notify_one();
     }
 
-    /// Waits for what is to be told next; gives none when consensus has stopped. For one caller.
+    /// Waits for what is to be told next; gives none when consensus has stopped. For one caller, whose call says that it has
+    /// delivered what it got before.
     ///
     /// # Cancel safety
     /// Safe: it is taken only when it is returned.
     pub async fn next(&self) -> Option<Told> {
+        let taken = self.waiting.lock().taken;
+        self.delivered.send_if_modified(|it| std::mem::replace(it, taken.max(*it)) < taken);
         loop {
             // Who comes between this and the wait wakes it.
             let (told, is_closed) = self.waiting.lock().take();
@@ -130,6 +232,11 @@ impl Waiting {
             self.notifications = self.notifications.saturating_sub(notifications.len());
             self.bytes = self.bytes.saturating_sub(bytes.sum());
         }
+        if let Some(Told::Published { messages, .. }) = &told {
+            self.message_bytes =
+                messages.iter().map(weight).fold(self.message_bytes, usize::saturating_sub);
+            self.taken = self.taken.saturating_add(1);
+        }
         (told, self.is_closed)
     }
 }
@@ -155,6 +262,7 @@ mod tests {
         let counts = |told: Option<Told>| match told.expect("it is not closed") {
             Told::Noted { notifications, .. } => (notifications.len(), None),
             Told::Lost { count } => (0, count),
+            Told::Published { .. } | Told::MessagesLost { .. } => panic!("none was put"),
         };
         assert_eq!(counts(told.next().await), (WAITING_MAX - 1, None));
         assert_eq!(counts(told.next().await), (0, Some(5)));
@@ -168,6 +276,21 @@ mod tests {
         assert_eq!(counts(told.next().await), (0, Some(1)));
         told.close();
         assert_eq!(told.next().await, None);
+    }
+
+    #[tokio::test]
+    async fn messages_that_do_not_fit_are_counted() {
+        let told = Notifications::default();
+        told.want_messages();
+        let payload = bytes::Bytes::from(vec![0; MESSAGE_BYTES_MAX]);
+        for index in 1..=3 {
+            let message =
+                Message { is_sharded: false, channel: "c".into(), payload: payload.clone() };
+            let published = vec![Published { after: 0, message }];
+            told.put_with_messages(Flags::NONE, Vec::new(), published, index, false);
+        }
+        assert!(matches!(told.next().await, Some(Told::Published { index: 1, .. })));
+        assert!(matches!(told.next().await, Some(Told::MessagesLost { count: Some(2) })));
     }
 
     #[tokio::test]

@@ -11,8 +11,9 @@ use super::super::reply;
 use super::super::transaction::{Slot, Transaction};
 use super::{MANY, Row, UNQUEUED};
 use crate::bridge::Verbatim;
-use crate::command::{Reply, Watched};
+use crate::command::{Reply, Request, Watched};
 use crate::node;
+use crate::pubsub::Draft;
 
 pub(super) const ROWS: &[Row] = &[
     Row::now("multi", UNQUEUED, multi),
@@ -82,8 +83,32 @@ async fn watch(connection: &mut Connection, words: &[Bytes]) {
     connection.ok();
 }
 
+/// Executes a transaction, and counts the receivers of the messages in it.
+async fn execute(
+    connection: &mut Connection,
+    request: Request,
+    drafts: &[Draft],
+) -> (Result<Reply, node::Error>, Vec<u64>) {
+    let shared = std::sync::Arc::clone(&connection.shared);
+    let backend = &shared.backend;
+    let answer = async {
+        connection.execute(vec![request]).await.pop().unwrap_or(Err(node::Error::Stopped))
+    };
+    if drafts.is_empty() {
+        return (answer.await, Vec::new());
+    }
+    // Counted first, because a subscriber may leave as soon as it has the message.
+    let (mut counts, answer) = futures_util::future::join(backend.receivers(drafts), answer).await;
+    if matches!(answer, Ok(Reply::Array(_))) && counts.iter().any(|count| *count > 0) {
+        // These answers come when each node has delivered the messages.
+        let after = backend.receivers(drafts).await;
+        counts.iter_mut().zip(after).for_each(|(count, after)| *count = after.max(*count));
+    }
+    (answer, counts)
+}
+
 async fn exec(connection: &mut Connection) {
-    let Some(transaction) = connection.transaction.take() else {
+    let Some(mut transaction) = connection.transaction.take() else {
         return connection.error("ERR EXEC without MULTI");
     };
     let watched = std::mem::take(&mut connection.watched);
@@ -95,6 +120,11 @@ async fn exec(connection: &mut Connection) {
     if is_watched && bridged.is_some_and(|(proxy, pass)| !proxy.is_watching(pass)) {
         return connection.reply().nil_array();
     }
+    let drafts = match connection.redis(pass.as_ref()) {
+        Some(_) => Vec::new(),
+        None => transaction.log_messages(is_watched, &*connection.shared.backend),
+    };
+    let mut counts = Vec::new().into_iter();
     let (slots, request, verbatim) =
         transaction.split(watched, connection.database, &connection.binder);
     let (mut replies, mut of_redis) = (Vec::new().into_iter(), Vec::new().into_iter());
@@ -104,8 +134,9 @@ async fn exec(connection: &mut Connection) {
             Err(reply) => return connection.out.add_bytes(reply),
         }
     } else if let Some(request) = request {
-        let answer = connection.execute(vec![request]).await.pop();
-        match answer.unwrap_or(Err(node::Error::Stopped)) {
+        let (answer, counted) = Box::pin(execute(connection, request, &drafts)).await;
+        counts = counted.into_iter();
+        match answer {
             Ok(Reply::Array(items)) => replies = items.into_iter(),
             // A watched key has changed, or the transaction was refused whole.
             Ok(other) => {
@@ -130,6 +161,10 @@ async fn exec(connection: &mut Connection) {
                 let own = reply::size(&reply, &mut connection.turn).await;
                 size = connection.answer(reply, own, size).await;
             }
+            Slot::Count => match (replies.next(), counts.next().unwrap_or(0)) {
+                (Some(Reply::Error(error)), _) => connection.error(&error.to_string()),
+                (_, count) => connection.reply().integer(count.try_into().unwrap_or(i64::MAX)),
+            },
             Slot::Refused(error) => connection.error(&error.to_string()),
             Slot::Door(row, words) => size = connection.run(row, &words, size).await,
         }

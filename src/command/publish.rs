@@ -1,0 +1,18 @@
+//! Messages that belong to a log entry: `PUBLISH` and `SPUBLISH` in a script, or in a transaction that writes.
+//!
+//! Owns their data. Other messages never enter the log. Invariant: they are made only at level 3 or above, so that publishing does not
+//! raise the level.
+
+use serde::{Deserialize, Serialize};
+
+use super::reply::Message;
+
+/// A command that publishes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum PublishCommand {
+    /// Each node gives the message to its own subscribers when it applies the entry.
+    ///
+    /// Reply: 0, because the state does not know who listens.
+    Send(Message),
+}

@@ -1,0 +1,57 @@
+//! Messages that belong to log entries.
+//!
+//! Owns their count, which is part of the state, and those of the entry that is applied now, which are not. Delivers none. Invariant: a
+//! node that skips entries by a snapshot can tell whether it has missed messages.
+
+use serde::{Deserialize, Serialize};
+
+use super::Keyspace;
+use crate::command::reply::Message;
+use crate::command::{PublishCommand, Reply};
+
+/// How far the messages of the log have come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MessageCount {
+    count: u64,
+    /// The revision at the last one. It tells two histories apart that have the same count.
+    revision: u64,
+}
+
+impl MessageCount {
+    pub(super) const fn is_any(&self) -> bool {
+        self.count > 0
+    }
+
+    /// How many messages came after `before`; none if this is not later in the same history.
+    pub(crate) fn since(self, before: Self) -> Option<u64> {
+        let is_later = self.count > before.count && self.revision > before.revision;
+        (is_later || self == before).then(|| self.count.saturating_sub(before.count))
+    }
+}
+
+/// A message of the entry that was applied last.
+#[derive(Debug)]
+pub(crate) struct Published {
+    /// How many keyspace notifications of the entry come before it.
+    pub(crate) after: usize,
+    pub(crate) message: Message,
+}
+
+impl Keyspace {
+    pub(super) fn publish(&mut self, command: &PublishCommand) -> Reply {
+        let PublishCommand::Send(message) = command;
+        let count = self.messages.count.saturating_add(1);
+        self.messages = MessageCount { count, revision: self.revision };
+        self.notifications.publish(message.clone());
+        Reply::Integer(0)
+    }
+
+    pub(crate) const fn message_count(&self) -> MessageCount {
+        self.messages
+    }
+
+    /// Takes the messages of the last entry.
+    pub(crate) fn take_published(&mut self) -> Vec<Published> {
+        self.notifications.take_published()
+    }
+}

@@ -1,0 +1,90 @@
+//! Messages of scripts and transactions, at subscribers on all nodes.
+//!
+//! Owns clusters in which the log and the links between nodes differ in speed. Invariant: every wait has a deadline.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::timeout;
+
+use super::Node;
+use super::tests::{PATIENCE, ask, run, three};
+use crate::command::{Command, Reply};
+use crate::pubsub::{Kind, Subscriber};
+use crate::transport::{Link, MemoryNetwork};
+
+fn set_and_publish(value: &str) -> Command {
+    let script = "redis.call('set', 'k', ARGV[1]) return redis.call('publish', 'c', ARGV[1])";
+    Command::parse(&["eval", script, "0", value].map(|word| Bytes::from(word.to_owned()))).unwrap()
+}
+
+/// Gives the leader and the two that follow it.
+fn by_role(nodes: &[Node; 3]) -> (&Node, &Node, &Node) {
+    let leader = nodes[0].status().raft.leader.expect("a leader");
+    let (leaders, followers): (Vec<_>, Vec<_>) = nodes.iter().partition(|n| n.id() == leader);
+    (leaders[0], followers[0], followers[1])
+}
+
+async fn listen(node: &Node) -> Subscriber {
+    let subscriber = node.subscriber();
+    subscriber.subscribe(Kind::Channel, b"c").unwrap().in_effect().await;
+    subscriber
+}
+
+async fn next(subscriber: &Subscriber) -> Bytes {
+    let delivery = timeout(PATIENCE, subscriber.receive()).await.expect("a message in time");
+    delivery.unwrap().message().expect("nothing is missing").payload
+}
+
+fn slow() -> Link {
+    Link { delay: Duration::from_millis(20), ..Link::default() }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_last_message_of_scripts_tells_the_state_on_every_node() {
+    let network = MemoryNetwork::new(1);
+    let nodes = three(&network).await;
+    let (leader, one, other) = by_role(&nodes);
+    network.set_link(one.address(), other.address(), slow());
+    network.set_link(other.address(), one.address(), slow());
+    let subscribers = [listen(leader).await, listen(one).await, listen(other).await];
+    for _ in 0..20 {
+        let replies =
+            tokio::join!(run(one, set_and_publish("a")), run(other, set_and_publish("b")));
+        assert_eq!(replies, (Ok(Reply::Integer(0)), Ok(Reply::Integer(0))));
+        let state = ask(leader, "GET k").await;
+        for subscriber in &subscribers {
+            let (first, last) = (next(subscriber).await, next(subscriber).await);
+            assert_ne!(first, last);
+            assert_eq!(Reply::Bulk(last), state);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_direct_message_does_not_overtake_that_of_a_script() {
+    let network = MemoryNetwork::new(2);
+    let nodes = three(&network).await;
+    let (leader, writer, reader) = by_role(&nodes);
+    network.set_link(leader.address(), reader.address(), slow());
+    let subscribers = [listen(writer).await, listen(reader).await];
+    for _ in 0..20 {
+        run(writer, set_and_publish("first")).await.unwrap();
+        drop(writer.publish(Kind::Channel, b"c", "second".into()).unwrap());
+        for subscriber in &subscribers {
+            assert_eq!([next(subscriber).await, next(subscriber).await], ["first", "second"]);
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_message_of_a_script_does_not_need_its_caller() {
+    let network = MemoryNetwork::new(3);
+    let nodes = three(&network).await;
+    let (leader, writer, reader) = by_role(&nodes);
+    network.set_link(writer.address(), leader.address(), slow());
+    let subscriber = listen(reader).await;
+    let given_up = timeout(Duration::from_millis(10), run(writer, set_and_publish("a"))).await;
+    assert!(given_up.is_err());
+    assert_eq!(next(&subscriber).await, "a");
+}
