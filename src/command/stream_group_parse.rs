@@ -184,7 +184,12 @@ fn beginning(arguments: &mut Arguments<'_>) -> Result<(After, bool, Option<u64>)
             return Err(unknown_option(arguments.name()));
         }
     }
-    let after = if id == "$" { After::Last } else { After::Id(StreamId::parse(&id, 0)?) };
+    let after = match (&id[..], arguments.name()) {
+        (b"$", _) => After::Last,
+        (b"-", "xgroup|setid") => After::Id(StreamId::MIN),
+        (b"+", "xgroup|setid") => After::Id(StreamId::MAX),
+        _ => After::Id(StreamId::parse(&id, 0)?),
+    };
     Ok((after, make_stream, read))
 }
 

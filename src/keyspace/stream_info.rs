@@ -12,7 +12,7 @@ use super::group::{Consumer, Group, Pending};
 use super::lag::History;
 use super::stream::most;
 use crate::command::stream_group::{GROUP_HELP, INFO_HELP};
-use crate::command::{Error, Reply, StreamId};
+use crate::command::{Error, Level, Reply, StreamId};
 use crate::time::Timestamp;
 
 pub(super) fn help(is_info: bool) -> Reply {
@@ -108,7 +108,7 @@ impl Reader<'_> {
             ("name", Reply::Bulk(name.clone())),
             ("last-delivered-id", group.last.into()),
             ("entries-read", number_or_nil(group.read)),
-            ("lag", lag(stream, group)),
+            ("lag", lag(stream, group, self.keyspace.level)),
             ("pel-count", Reply::count(group.len())),
             ("pending", Reply::Array(pending.collect())),
             ("consumers", Reply::Array(group.consumers().map(|(_, one)| consumer(one)).collect())),
@@ -124,7 +124,7 @@ impl Reader<'_> {
                 ("pending", Reply::count(group.len())),
                 ("last-delivered-id", group.last.into()),
                 ("entries-read", number_or_nil(group.read)),
-                ("lag", lag(stream, group)),
+                ("lag", lag(stream, group, self.keyspace.level)),
             ])
         });
         Ok(Reply::Array(groups.collect()))
@@ -145,6 +145,6 @@ impl Reader<'_> {
     }
 }
 
-fn lag(stream: &Stream, group: &Group) -> Reply {
-    History::of(stream).lag(group).map_or(Reply::Nil, Reply::Integer)
+fn lag(stream: &Stream, group: &Group, level: Level) -> Reply {
+    History::of(stream, level).lag(group).map_or(Reply::Nil, Reply::Integer)
 }

@@ -13,7 +13,7 @@ use super::stream::most;
 use super::stream_group::{Asked, no_group};
 use super::wait::Place;
 use crate::command::stream_group::GroupRead;
-use crate::command::{Error, Reply, StreamId};
+use crate::command::{Error, Level, Reply, StreamId};
 use crate::ids::WaitId;
 use crate::time::Timestamp;
 
@@ -54,14 +54,14 @@ impl Writer<'_> {
             let found = self.reader().group(key, &read.group)?;
             found.ok_or_else(|| no_group(Asked::Read, key, &read.group))?;
         }
-        let now = self.keyspace.now;
+        let (now, level) = (self.keyspace.now, self.keyspace.level);
         let mut streams = Vec::new();
         for (key, after) in read.keys.iter().zip(&read.after) {
             let got = self.with_group(key, &read.group, |stream, group| {
                 let (consumer, is_new) = enter(group, &read.consumer, now);
                 let entries = match after {
                     Some(after) => Some(read_again(stream, group, consumer, *after, read, now)),
-                    None => read_news(stream, group, consumer, read, now),
+                    None => read_news(stream, group, consumer, read, now, level),
                 };
                 (entries, is_new)
             })?;
@@ -99,9 +99,10 @@ fn read_news(
     consumer: u64,
     read: &GroupRead,
     now: Timestamp,
+    level: Level,
 ) -> Option<Vec<Reply>> {
     let start = group.last.next().filter(|start| *start <= stream.last)?;
-    let history = History::of(stream);
+    let history = History::of(stream, level);
     let walk = Walk::new(stream, start, StreamId::MAX, false).take(most(read.count));
     let entries = walk.map(|(id, entry)| {
         history.advance(group, id);

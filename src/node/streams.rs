@@ -52,6 +52,29 @@ impl Node {
             }
             // What is applied here is later than what was seen before.
             replies = self.read_behind_write(&requests).await;
+            let is_wrong_type = replies == [Reply::Error(command::Error::WrongType)];
+            if is_wrong_type && !self.has_entries(&requests[0]).await {
+                replies = vec![Reply::NilArray];
+            }
         }
+    }
+
+    /// Tells whether one of the streams has entries for a reader. Another type at a key does not end a wait; only an entry does.
+    async fn has_entries(&self, request: &Request) -> bool {
+        let Request::One(Operation {
+            database,
+            command: Command::Stream(StreamCommand::Read { streams, .. }),
+            ..
+        }) = request
+        else {
+            return false;
+        };
+        let each = streams.iter().map(|stream| {
+            let read =
+                StreamCommand::Read { streams: vec![stream.clone()], count: 1, timeout: None };
+            Request::One(Operation::new(*database, Command::Stream(read)))
+        });
+        let replies = self.read_behind_write(&each.collect::<Vec<_>>()).await;
+        replies.iter().any(|reply| matches!(reply, Reply::Keyed(_)))
     }
 }
