@@ -218,8 +218,23 @@ fn dump(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 const RESTORED_MAX: rdb::Limits =
     rdb::Limits { bytes: 64 * 1024 * 1024, elements: 4 * 1024 * 1024 };
 
-fn restore(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
-    let (key, millis, payload) = (arguments.take()?, arguments.take()?, arguments.take()?);
+/// The key of a `RESTORE` that does not parse, if Redis says `BUSYKEY` instead when that key exists: it looks at the key after the
+/// options, and before the time and the payload.
+pub(crate) fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
+    let [name, key, _, _, options @ ..] = words else { return None };
+    let is_restore = name.eq_ignore_ascii_case(b"restore");
+    let keeps_key = is_restore
+        && matches!(restore_options(&mut Arguments::new("restore", options)), Ok((false, _)));
+    keeps_key.then(|| key.clone())
+}
+
+/// The refusal of a `RESTORE` whose key exists.
+pub(crate) const fn busy_key() -> Error {
+    Error::text("BUSYKEY Target key name already exists.")
+}
+
+/// Whether `RESTORE` may replace its key, and whether its time is absolute.
+fn restore_options(arguments: &mut Arguments<'_>) -> Result<(bool, bool), Error> {
     let (mut replace, mut is_absolute, mut is_used) = (false, false, false);
     while !arguments.is_empty() {
         if arguments.keyword("replace") {
@@ -240,6 +255,12 @@ fn restore(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             return Err(Error::Syntax);
         }
     }
+    Ok((replace, is_absolute))
+}
+
+fn restore(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, millis, payload) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    let (replace, is_absolute) = restore_options(arguments)?;
     let millis = parse_integer(&millis).ok_or(Error::NotInteger)?;
     if millis < 0 {
         return Err(Error::text("ERR Invalid TTL value, must be >= 0"));

@@ -71,9 +71,25 @@ impl SortCommand {
 const ROWS: Rows = Rows("generic");
 
 pub(super) const SPECS: &[Spec] = &[
-    ROWS.row("sort", -2, "write denyoom", "Gives or keeps elements in order.", sort),
+    ROWS.row("sort", -2, "write denyoom movablekeys", "Gives or keeps elements in order.", sort),
     ROWS.row("sort_ro", -2, "readonly", "Gives elements in order.", sort),
 ];
+
+/// The key behind the last `STORE` among the words of a `SORT`.
+pub(super) fn destination(words: &[Bytes]) -> Option<&Bytes> {
+    let (mut words, mut destination) = (words.iter().skip(2), None);
+    while let Some(word) = words.next() {
+        let is = |option: &str| word.eq_ignore_ascii_case(option.as_bytes());
+        if is("store") {
+            destination = words.next().or(destination);
+        } else if is("by") || is("get") {
+            words.next();
+        } else if is("limit") {
+            words.nth(1);
+        }
+    }
+    destination
+}
 
 fn sort(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
     let (key, gets) = (arguments.take()?, Vec::new());

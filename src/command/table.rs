@@ -218,8 +218,18 @@ pub fn keys_of(words: &[Bytes]) -> Vec<Bytes> {
     if spec.group == "stream" && spec.has("movablekeys") {
         // The keys stand behind this word, and as many IDs behind them.
         let is_mark = |word: &Bytes| word.eq_ignore_ascii_case(b"streams");
-        let behind = words.iter().position(is_mark).and_then(|mark| words.get(mark + 1..));
+        // A group or a consumer may have that name too.
+        let named = if words.get(1).is_some_and(|word| word.eq_ignore_ascii_case(b"group")) {
+            4
+        } else {
+            1
+        };
+        let mark = words.iter().skip(named).position(is_mark);
+        let behind = mark.and_then(|mark| words.get(named + mark + 1..));
         return behind.map_or_else(Vec::new, |words| words[..words.len() / 2].to_vec());
+    }
+    if spec.name == "sort" {
+        return words.get(1).into_iter().chain(sort::destination(words)).cloned().collect();
     }
     if spec.has("movablekeys") {
         // The time-out of a blocking command, a script, or a destination stands before the number.
@@ -227,7 +237,10 @@ pub fn keys_of(words: &[Bytes]) -> Vec<Bytes> {
         let number = 1 + place(last) + usize::from(is_behind);
         let count = words.get(number).and_then(|count| parse_integer(count));
         let count = count.and_then(|count| usize::try_from(count).ok()).unwrap_or(0);
-        let sources = words.iter().skip(number + 1).take(count);
+        let sources = words.get(number + 1..).and_then(|rest| rest.get(..count));
+        let Some(sources) = sources.filter(|_| count > 0) else {
+            return Vec::new();
+        };
         return words.iter().skip(1).take(place(last)).chain(sources).cloned().collect();
     }
     if first == 0 {

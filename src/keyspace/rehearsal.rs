@@ -13,15 +13,18 @@ use super::access::Writer;
 use super::deadline::Deadline;
 use super::interpreter::{Calls, Interpreter, Rehearsal, ScriptLimits, Stopped};
 use super::random::Random;
+use super::value::Value;
 use super::{Effects, Event, Keyspace, Outcome};
 use crate::codec;
 use crate::command::entry::{Binding, DATABASES};
+use crate::command::key::{busy_key, key_before_payload};
 use crate::command::made;
 use crate::command::reply::Message;
 use crate::command::script::{Ran, Run, ScriptName, Write, Written, no_script};
 use crate::command::table::{self, Spec};
 use crate::command::{
     Action, Command, Entry, Error, Level, Operation, PublishCommand, Reply, Request, ScriptCommand,
+    SortCommand,
 };
 use crate::ids::SessionId;
 use crate::time::Timestamp;
@@ -304,10 +307,22 @@ impl Calls for Called<'_> {
         if let Some(size) = words.iter().map(|word| word.len() as u64).find(|size| *size > limit) {
             return Ok(Error::TooLong { size, limit }.into());
         }
-        let command = match Command::parse(words) {
+        let exists = |key: Bytes| self.keyspace.live(self.database, &key).is_some();
+        let mut command = match Command::parse(words) {
             Ok(command) => command,
+            Err(_) if key_before_payload(words).is_some_and(exists) => return Ok(busy_key().into()),
             Err(error) => return Ok(error.into()),
         };
+        // In a script, Redis sorts a set even where `BY` says not to.
+        if let Command::Sort(SortCommand::Give { query }) = &mut command
+            && query.by.as_ref().is_some_and(|by| !by.contains(&b'*'))
+            && self
+                .keyspace
+                .live(self.database, &query.key)
+                .is_some_and(|record| matches!(record.value, Value::Set(_)))
+        {
+            (query.by, query.is_alphabetic) = (None, true);
+        }
         // Not as one of its writes: an older node could not read the entry.
         if let Some(error) = self.keyspace.refusal_of_level(&command) {
             return Ok(error.into());

@@ -4,7 +4,7 @@
 //! Invariant: there are as many slots for the node as requests, in the same order.
 
 use crate::bridge::Verbatim;
-use crate::command::{Operation, Request};
+use crate::command::{Error, Operation, Request};
 use crate::pubsub::{self, Counts, Draft};
 
 /// What waits to be executed and answered.
@@ -78,6 +78,8 @@ pub(super) struct Slot {
 pub(super) enum Answer {
     /// The next one of the node.
     Node,
+    /// The same for a `RESTORE` with this mistake; see `restore.rs`.
+    Restore(Error),
     /// An error that is known already.
     Error(String),
     /// `+QUEUED`.
@@ -126,6 +128,19 @@ impl CommandBatch {
         self.requests.push(Request::One(operation));
         self.bytes = self.bytes.saturating_add(bytes);
         self.push(Answer::Node, is_silent);
+    }
+
+    /// Adds the question that stands for a `RESTORE` with a mistake.
+    pub(super) fn push_restore(
+        &mut self,
+        question: Operation,
+        mistake: Error,
+        bytes: usize,
+        is_silent: bool,
+    ) {
+        self.requests.push(Request::One(question));
+        self.bytes = self.bytes.saturating_add(bytes);
+        self.push(Answer::Restore(mistake), is_silent);
     }
 
     /// Adds a message to be published.

@@ -21,13 +21,14 @@ use super::batch::{Answer, CommandBatch, Gathering, Published, Slot};
 use super::commands::{Row, Run};
 use super::connection::{Connection, Silence};
 use super::handed::Handed;
-use super::reply;
 use super::slow_log::First;
 use super::transaction::Queued;
 use super::wire::Wire;
+use super::{reply, restore};
 use crate::bridge::Verbatim;
+use crate::command::key::key_before_payload;
 use crate::command::table::Spec;
-use crate::command::{Command, Error, Reply};
+use crate::command::{Command, Error, Operation, Reply};
 use crate::node;
 use crate::pubsub::{Draft, Error as ListenError, Kind};
 use crate::resp::ProtocolError;
@@ -197,7 +198,12 @@ impl Driver {
                     self.first.keep(&words);
                 }
                 let verbatim = self.connection.verbatim(&words);
-                let made = command(spec, words).await;
+                let (key, made) = (key_before_payload(&words), command(spec, words).await);
+                if let (Some(key), Err(mistake)) = (key, &made) {
+                    return self
+                        .refuse_restore(key, mistake.clone(), verbatim, bytes, is_silent)
+                        .await;
+                }
                 if is_queued {
                     let queued =
                         made.map_or_else(Queued::Refused, |it| Queued::Command(it, verbatim));
@@ -223,6 +229,23 @@ impl Driver {
     async fn queue(&mut self, queued: Queued, bytes: usize, is_silent: bool) -> Result<(), End> {
         let queued = self.connection.queue(queued, bytes);
         self.answer(queued.map_or_else(Answer::Error, |()| Answer::Queued), is_silent).await
+    }
+
+    async fn refuse_restore(
+        &mut self,
+        key: Bytes,
+        mistake: Error,
+        verbatim: Option<Verbatim>,
+        bytes: usize,
+        is_silent: bool,
+    ) -> Result<(), End> {
+        if self.connection.transaction.is_some() {
+            return self.queue(Queued::Restore(key, mistake, verbatim), bytes, is_silent).await;
+        }
+        let question = Operation::new(self.connection.database, restore::question(key));
+        self.batch.verbatim.extend(verbatim);
+        self.batch.push_restore(question, mistake, bytes, is_silent);
+        self.flush_if_full().await
     }
 
     async fn take_for_node(
@@ -361,7 +384,7 @@ impl Driver {
         }
         for Slot { answer, is_silent } in slots {
             match answer {
-                Answer::Node if let Some(reply) = of_redis.next() => {
+                Answer::Node | Answer::Restore(_) if let Some(reply) = of_redis.next() => {
                     size = size.saturating_add(reply.len());
                     if !is_silent {
                         self.connection.out.add_bytes(reply);
@@ -370,6 +393,11 @@ impl Driver {
                 Answer::Node => {
                     let reply = replies.next().unwrap_or(Err(node::Error::Stopped));
                     size = size.saturating_add(self.write_reply(reply, is_silent).await);
+                }
+                Answer::Restore(mistake) => {
+                    let exists = replies.next().unwrap_or(Err(node::Error::Stopped));
+                    self.write_reply(exists.map(|it| restore::refusal(&it, mistake)), is_silent)
+                        .await;
                 }
                 Answer::Published => match counts.next().await {
                     Ok(count) => {

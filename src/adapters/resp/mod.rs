@@ -25,6 +25,7 @@ mod output;
 mod pause;
 mod registry;
 mod reply;
+mod restore;
 mod server;
 mod slots;
 mod slow_log;

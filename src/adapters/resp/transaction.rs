@@ -34,6 +34,8 @@ pub(super) enum Queued {
     Door(&'static Row, Vec<Bytes>),
     /// A message for the transaction's log entry.
     Message(Draft),
+    /// A `RESTORE` of this key with a mistake; see `restore.rs`.
+    Restore(Bytes, Error, Option<Verbatim>),
 }
 
 /// What stands in one place of EXEC's array.
@@ -42,6 +44,8 @@ pub(super) enum Slot {
     Node,
     /// The count of the next message, in place of the node's next reply.
     Count,
+    /// The refusal of a `RESTORE` with this mistake, by the node's next reply.
+    Restore(Error),
     /// An error.
     Refused(Error),
     /// What the door answers.
@@ -64,7 +68,7 @@ impl Transaction {
     pub(super) fn writes(&self) -> bool {
         self.queued.iter().any(|queued| match queued {
             Queued::Command(command, _) => command.is_write(),
-            Queued::Refused(_) => false,
+            Queued::Refused(_) | Queued::Restore(..) => false,
             Queued::Message(_) => true,
             Queued::Door(row, _) => matches!(row.name, "publish" | "spublish"),
         })
@@ -79,7 +83,7 @@ impl Transaction {
                 Queued::Command(command, _) => is_logged |= command.is_write(),
                 Queued::Door(row, _) if row.name.ends_with("subscribe") => return Vec::new(),
                 Queued::Door(row, _) => publishes |= matches!(row.run, Run::Publish(_)),
-                Queued::Refused(_) | Queued::Message(_) => {}
+                Queued::Refused(_) | Queued::Message(_) | Queued::Restore(..) => {}
             }
         }
         let mut drafts = Vec::new();
@@ -172,6 +176,11 @@ impl Transaction {
                     }
                 }
                 Queued::Refused(error) => Slot::Refused(error),
+                Queued::Restore(key, mistake, sent) => {
+                    operations.push(Operation::new(database, super::restore::question(key)));
+                    verbatim.extend(sent.map(|sent| Verbatim { database, ..sent }));
+                    Slot::Restore(mistake)
+                }
                 Queued::Message(Draft { kind, channel, payload }) => {
                     let message = Message { is_sharded: kind == Kind::Sharded, channel, payload };
                     let command = Command::Publish(PublishCommand::Send(message));

@@ -137,14 +137,15 @@ fn keys(connection: &mut Connection, words: &[Bytes]) {
     let Some(spec) = table::row_of(request) else {
         return connection.error("ERR Invalid command specified");
     };
-    if spec.keys.0 == 0 && !spec.has("movablekeys") {
+    // A shard channel has a slot, but is no key.
+    if (spec.keys.0 == 0 && !spec.has("movablekeys")) || spec.group == "pubsub" {
         return connection.error("ERR The command has no key arguments");
     }
     if !spec.accepts(request.len()) {
         return connection.error("ERR Invalid number of arguments specified for command");
     }
     let keys = table::keys_of(request);
-    if keys.is_empty() {
+    if keys.is_empty() && !spec.has("no_mandatory_keys") {
         return connection.error("ERR Invalid arguments specified for command");
     }
     let mut reply = connection.reply();

@@ -7,8 +7,8 @@
 use bytes::Bytes;
 
 use super::super::connection::Connection;
-use super::super::reply;
 use super::super::transaction::{Slot, Transaction};
+use super::super::{reply, restore};
 use super::{MANY, Row, UNQUEUED};
 use crate::bridge::Verbatim;
 use crate::command::{Reply, Request, Watched};
@@ -155,11 +155,17 @@ async fn exec(connection: &mut Connection) {
     for slot in slots {
         connection.turn.spend(1).await;
         match slot {
-            Slot::Node if let Some(reply) = of_redis.next() => connection.out.add_bytes(reply),
+            Slot::Node | Slot::Restore(_) if let Some(reply) = of_redis.next() => {
+                connection.out.add_bytes(reply)
+            }
             Slot::Node => {
                 let reply = replies.next().unwrap_or(Reply::Nil);
                 let own = reply::size(&reply, &mut connection.turn).await;
                 size = connection.answer(reply, own, size).await;
+            }
+            Slot::Restore(mistake) => {
+                let refusal = restore::refusal(&replies.next().unwrap_or(Reply::Nil), mistake);
+                size = connection.answer(refusal, 0, size).await;
             }
             Slot::Count => match (replies.next(), counts.next().unwrap_or(0)) {
                 (Some(Reply::Error(error)), _) => connection.error(&error.to_string()),

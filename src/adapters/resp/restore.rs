@@ -1,0 +1,18 @@
+//! A `RESTORE` whose time or payload is wrong.
+//!
+//! Owns which of two errors its client gets. Invariant: the node only reads whether the key exists, which every feature level can do.
+
+use bytes::Bytes;
+
+use crate::command::key::busy_key;
+use crate::command::{Command, Error, KeyCommand, Reply};
+
+/// What the node is asked in its place.
+pub(super) fn question(key: Bytes) -> Command {
+    KeyCommand::Exists { keys: vec![key] }.into()
+}
+
+/// What the client gets, by the node's reply to [`question`].
+pub(super) fn refusal(exists: &Reply, mistake: Error) -> Reply {
+    Reply::Error(if *exists == Reply::Integer(1) { busy_key() } else { mistake })
+}
