@@ -24,12 +24,37 @@ impl Raised {
         Error::external(Self { text: text.into(), is_reply: true })
     }
 
-    /// An error as functions of Lua raise it: with the place of the call.
+    /// An error as functions of Lua raise it: with the place of the call, unless `pcall` has made that call.
     pub(super) fn here(lua: &Lua, text: impl std::fmt::Display) -> Error {
-        let place = place(lua).map(|(_, name, line)| format!("{name}:{line}: "));
-        let text = format!("{}{text}", place.unwrap_or_default());
+        let is_placeless = lua.inspect_stack(1, |debug| {
+            let source = debug.source();
+            source.what == "C" || source.source.is_some_and(|name| name == PLACELESS)
+        });
+        let text = text.to_string();
+        let text = if is_placeless == Some(true) { nameless(&text) } else { placed(lua, &text) };
         Error::external(Self { text, is_reply: false })
     }
+}
+
+/// The name of the prelude. Errors name the script's place instead.
+pub(super) const PRELUDE: &str = "=[prelude]";
+/// The name of the Lua code that stands for functions of C in Redis. Errors name no place in it.
+pub(super) const PLACELESS: &str = "=[placeless]";
+
+fn placed(lua: &Lua, text: &str) -> String {
+    place(lua).map_or_else(|| text.to_owned(), |(_, name, line)| format!("{name}:{line}: {text}"))
+}
+
+/// Lua does not know the name of a function that C has called.
+fn nameless(text: &str) -> String {
+    let named = text.split_once(" to '").filter(|(start, _)| start.starts_with("bad argument #"));
+    let parts = named.and_then(|(start, rest)| Some((start, rest.split_once('\'')?.1)));
+    parts.map_or_else(|| text.to_owned(), |(start, rest)| format!("{start} to '?'{rest}"))
+}
+
+/// The text of an error without its place, if that place is in `chunk`.
+fn raised_in<'a>(chunk: &str, text: &'a str) -> Option<&'a str> {
+    Some(text.strip_prefix(chunk.strip_prefix('=')?)?.split_once(": ")?.1)
 }
 
 /// Where the script is that runs: its source, the short name of that, and the line.
@@ -38,7 +63,7 @@ pub(super) fn place(lua: &Lua) -> Option<(String, String, usize)> {
         let found = lua.inspect_stack(level, |debug| {
             let source = debug.source();
             let (name, short) = (source.source?.into_owned(), source.short_src?.into_owned());
-            let is_script = source.what != "C" && name != "=redis";
+            let is_script = source.what != "C" && name != PRELUDE && name != PLACELESS;
             Some((name, short, debug.current_line()?)).filter(|_| is_script)
         });
         if let Some(place) = found? {
@@ -73,6 +98,13 @@ impl Stop {
 
 /// Makes a value that scripts know of what was raised.
 pub(super) fn explain(lua: &Lua, raised: Value) -> mlua::Result<Value> {
+    if let Value::String(text) = &raised
+        && let Ok(text) = text.to_str()
+        && let Some(text) = (raised_in(PLACELESS, &text).map(nameless))
+            .or_else(|| raised_in(PRELUDE, &text).map(|text| placed(lua, text)))
+    {
+        return Ok(Value::String(lua.create_string(text)?));
+    }
     let Value::Error(error) = &raised else { return Ok(raised) };
     let mut error = &**error;
     while let Error::CallbackError { cause, .. } | Error::WithContext { cause, .. } = error {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 
 use super::fault::{NO_MEMORY, Raised};
 use super::json_read::Reader;
-use super::json_settings::{DEPTH_MAX, Invalid, Settings};
+use super::json_settings::{Invalid, Settings, excess};
 use super::value::{integer, significant, string, type_name};
 
 /// The settings of the library. They last as long as the script.
@@ -52,8 +52,8 @@ impl Json {
     fn numbers(&self, lua: &Lua, library: &Table) -> mlua::Result<()> {
         type Field = fn(&mut Settings) -> &mut i64;
         let settings: [(&'static str, i64, Field); 3] = [
-            ("encode_max_depth", DEPTH_MAX, |settings| &mut settings.write_depth_max),
-            ("decode_max_depth", DEPTH_MAX, |settings| &mut settings.read_depth_max),
+            ("encode_max_depth", i32::MAX.into(), |settings| &mut settings.write_depth_max),
+            ("decode_max_depth", i32::MAX.into(), |settings| &mut settings.read_depth_max),
             ("encode_number_precision", 14, |settings| &mut settings.digits),
         ];
         for (name, most, field) in settings {
@@ -256,8 +256,8 @@ impl Writer<'_> {
     }
 
     fn table(&mut self, value: &Value, table: &Table, depth: i64) -> mlua::Result<()> {
-        if depth > self.settings.write_depth_max {
-            let text = format!("Cannot serialise, excessive nesting ({depth})");
+        if let Some(limit) = excess(depth, self.settings.write_depth_max) {
+            let text = format!("Cannot serialise, excessive nesting ({depth}){limit}");
             return Err(Raised::here(self.lua, text));
         }
         if let Some(len) = self.array_len(value, table)? {

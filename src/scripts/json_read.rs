@@ -5,7 +5,7 @@
 use mlua::{Lua, Value};
 
 use super::fault::Raised;
-use super::json_settings::Settings;
+use super::json_settings::{Settings, excess};
 
 /// What stands next, as errors name it.
 #[derive(Clone, Debug, PartialEq)]
@@ -229,9 +229,9 @@ impl<'a> Reader<'a> {
             Token::Null => Value::NULL,
             Token::Mark(mark @ (b'{' | b'[')) => {
                 let depth = depth + 1;
-                if depth > self.settings.read_depth_max {
+                if let Some(limit) = excess(depth, self.settings.read_depth_max) {
                     let text = format!(
-                        "Found too many nested data structures ({depth}) at character {}",
+                        "Found too many nested data structures ({depth}) at character {}{limit}",
                         self.at
                     );
                     return Err(Raised::here(self.lua, text));

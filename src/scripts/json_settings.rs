@@ -31,8 +31,8 @@ impl Default for Settings {
             sparse_converts: false,
             sparse_ratio: 2,
             sparse_safe: 10,
-            write_depth_max: DEPTH_MAX,
-            read_depth_max: DEPTH_MAX,
+            write_depth_max: 1000,
+            read_depth_max: 1000,
             digits: 14,
             writes_invalid: Invalid::Refused,
             reads_invalid: true,
@@ -41,5 +41,13 @@ impl Default for Settings {
     }
 }
 
-/// How deep values nest at most.
-pub(super) const DEPTH_MAX: i64 = 128;
+/// How deep values nest at most, whatever a script has set: each level takes stack of the node.
+const DEPTH_MAX: i64 = 128;
+
+/// If `depth` is too deep, gives what the error says behind Redis' text.
+pub(super) fn excess(depth: i64, set: i64) -> Option<String> {
+    if depth > set {
+        return Some(String::new());
+    }
+    (depth > DEPTH_MAX).then(|| format!("; quorate allows {DEPTH_MAX} levels"))
+}

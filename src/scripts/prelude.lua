@@ -3,7 +3,7 @@
 -- Invariants: no script changes what another one sees; an error that stops a script cannot be caught by it; scripts see errors as strings or
 -- tables, never as the values by which the host raises them.
 
-local host, seen = ...
+local host, seen, placeless = ...
 
 local error, getfenv, setfenv, getmetatable = error, getfenv, setfenv, getmetatable
 local next, pairs, rawget, rawset, select = next, pairs, rawget, rawset, select
@@ -13,6 +13,7 @@ local resume, sub, byte, concat = coroutine.resume, string.sub, string.byte, tab
 local insert, remove, collect = table.insert, table.remove, collectgarbage
 local sort, tonumber = table.sort, tonumber
 local explain, is_stopped, place = host.explain, host.is_stopped, host.place
+local together, less = placeless.together, placeless.less
 local scan, gsub = host.scan, host.gsub
 
 -- Tables that scripts can read only. Each stands for another one that they never get hold of.
@@ -24,7 +25,7 @@ end
 
 local function protect(real, proxy)
   proxy = proxy or {}
-  protected[proxy] = true
+  protected[proxy] = real
   return setmetatable(proxy, { __index = real, __newindex = refuse, __metatable = false })
 end
 
@@ -54,20 +55,6 @@ local function plain(is_ok, ...)
   return false, err
 end
 
-local function packed(...)
-  return { n = select('#', ...), ... }
-end
-
--- The host's `pcall` has room for few results. So they go through it as one.
-local function together(f)
-  if type(f) ~= 'function' then
-    return f
-  end
-  return function(...)
-    return packed(f(...))
-  end
-end
-
 local function apart(is_ok, results)
   if is_ok then
     return true, unpack(results, 1, results.n)
@@ -94,6 +81,22 @@ function seen.rawset(t, key, value)
     error('Attempt to modify a readonly table', 0)
   end
   return rawset(t, key, value)
+end
+
+-- These three look behind a protected table.
+function seen.rawget(t, ...)
+  return rawget(protected[t] or t, ...)
+end
+
+function seen.next(t, key)
+  return next(protected[t] or t, key)
+end
+
+function seen.pairs(t)
+  if protected[t] then
+    return seen.next, t, nil
+  end
+  return pairs(t)
 end
 
 function seen.setfenv(f, env)
@@ -218,10 +221,6 @@ function libraries.table.remove(t, at)
     t[i] = t[i + 1]
   end
   return value
-end
-
-local function less(a, b)
-  return a < b
 end
 
 -- A sort that compares in C cannot be stopped.

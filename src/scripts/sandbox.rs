@@ -234,6 +234,7 @@ fn world(
         Ok(place.map_or((None, None), |(source, _, line)| (Some(source), Some(line))))
     };
     host.raw_set("place", lua.create_function(place)?)?;
-    let prelude = lua.load(include_str!("prelude.lua")).set_name("=redis");
-    prelude.call((host, seen))
+    let prelude = lua.load(include_str!("prelude.lua")).set_name(fault::PRELUDE);
+    let placeless = lua.load(include_str!("placeless.lua")).set_name(fault::PLACELESS);
+    prelude.call((host, seen, placeless.call::<Table>(())?))
 }

@@ -22,6 +22,8 @@ pub(super) fn words(arguments: &MultiValue) -> Option<Vec<Bytes>> {
     let word = |value: &Value| match value {
         Value::String(text) => Some(Bytes::copy_from_slice(&text.as_bytes())),
         Value::Integer(number) => Some(Bytes::from(number.to_string())),
+        // Commands take -0 as an integer.
+        Value::Number(0.0) => Some(Bytes::from_static(b"0")),
         Value::Number(number) => Some(Bytes::from(double::text(*number))),
         _ => None,
     };
