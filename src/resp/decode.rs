@@ -182,6 +182,11 @@ impl Decoder {
         self.authenticated = authenticated;
     }
 
+    /// How many bytes the buffer must hold for the large argument that is arriving, if one is.
+    pub(crate) fn awaited(&self) -> Option<usize> {
+        self.bulk.filter(|_| self.alone).map(|length| length.saturating_add(2))
+    }
+
     /// Takes the next request off the front of `buffer`: its words, the command's name first; at least one. `None` when
     /// it is not whole yet: read more behind what `buffer` holds, and call again.
     ///
@@ -272,6 +277,10 @@ impl Decoder {
             if std::mem::take(&mut self.alone) {
                 self.words.push(buffer.split_to(length).freeze());
                 buffer.advance(2);
+                if buffer.is_empty() {
+                    // It would keep the value's memory after the value has gone.
+                    *buffer = BytesMut::new();
+                }
             } else {
                 self.words.push(Bytes::copy_from_slice(buffer.get(..length).unwrap_or_default()));
                 buffer.advance(whole);

@@ -72,6 +72,10 @@ impl Driver {
                 return self.write().await;
             }
             () = until(confirm_deadline) => return self.confirm(),
+            () = until(self.wire.shrink_at) => {
+                self.wire.shrink(&mut self.connection.out);
+                return Ok(());
+            }
             () = until(idle_deadline) => return Err(End::Idle(idle)),
             () = until(stall_deadline) => return Err(End::Stalled(stall)),
         };

@@ -22,6 +22,9 @@ const READ_MAX: usize = 64 * 1024;
 /// How many bytes are written at once.
 const WRITE_MAX: usize = 64 * 1024;
 
+/// For how long a connection keeps buffers that have grown beyond [`READ_MIN`].
+const BUFFERS_KEPT: Duration = Duration::from_secs(1);
+
 /// A socket and its read buffer.
 pub(super) struct Wire {
     stream: TcpStream,
@@ -32,6 +35,8 @@ pub(super) struct Wire {
     pub(super) last_read: Instant,
     /// Since when the client takes nothing of what waits for it.
     pub(super) stalled_since: Option<Instant>,
+    /// When the buffers are freed, if they have grown.
+    pub(super) shrink_at: Option<Instant>,
 }
 
 impl Wire {
@@ -43,6 +48,7 @@ impl Wire {
             read_next: READ_MIN,
             last_read: Instant::now(),
             stalled_since: None,
+            shrink_at: None,
         }
     }
 
@@ -63,6 +69,7 @@ impl Wire {
 
     /// Writes what the client takes now of `out`, but no more than a part; gives how many bytes.
     pub(super) fn write(&mut self, out: &mut Output) -> Result<usize, End> {
+        self.note_buffered(out.len());
         let mut written = 0usize;
         while written < WRITE_MAX {
             let chunk = out.chunk();
@@ -85,6 +92,24 @@ impl Wire {
             }
         }
         Ok(written)
+    }
+
+    fn note_buffered(&mut self, bytes: usize) {
+        if bytes >= READ_MIN && self.shrink_at.is_none() {
+            self.shrink_at = Instant::now().checked_add(BUFFERS_KEPT);
+        }
+    }
+
+    /// Frees the buffers of both directions, as far as nothing waits in them.
+    pub(super) fn shrink(&mut self, out: &mut Output) {
+        self.shrink_at = None;
+        if self.input.len() < READ_MIN {
+            self.input = BytesMut::from(&self.input[..]);
+            self.read_next = READ_MIN;
+        }
+        if out.is_empty() {
+            *out = Output::default();
+        }
     }
 
     /// Tells whether a reset has come back for what was written: the client has not read all of it.
@@ -110,12 +135,28 @@ impl Wire {
         self.stream.ready(interest).await.map_err(lost)
     }
 
+    /// Makes space for the next read. The buffer of a large argument becomes the stored value, so it grows no further than that.
+    fn make_space(&mut self) {
+        let held = self.input.len();
+        match self.decoder.awaited().filter(|whole| *whole > held) {
+            Some(_) if self.input.capacity() > held => {}
+            Some(whole) => {
+                let mut bytes = Vec::from(std::mem::take(&mut self.input));
+                bytes.reserve_exact(whole.saturating_sub(held).min(held.max(READ_MAX)));
+                self.input = Bytes::from(bytes).into();
+            }
+            None => {
+                if held == 0 {
+                    give_back_if_large(&mut self.input);
+                }
+                self.input.reserve(self.read_next);
+            }
+        }
+    }
+
     /// Reads once; gives how many bytes came.
     pub(super) fn read(&mut self) -> Result<usize, End> {
-        if self.input.is_empty() {
-            give_back_if_large(&mut self.input);
-        }
-        self.input.reserve(self.read_next);
+        self.make_space();
         // A buffer that has held a large value has more room than may be read at once.
         let room = self.input.capacity().saturating_sub(self.input.len()).min(READ_MAX);
         let mut read = Err(ErrorKind::WouldBlock.into());
@@ -130,6 +171,7 @@ impl Wire {
             Ok(count) => {
                 self.read_next = if count == room { READ_MAX } else { READ_MIN };
                 self.last_read = Instant::now();
+                self.note_buffered(self.input.len());
                 Ok(count)
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(0),
