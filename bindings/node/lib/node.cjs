@@ -59,7 +59,8 @@ class Commands extends Leaderboard {
     const words = ["SET", key, value];
     if (ttlMs !== undefined) words.push("PX", ttlMs);
     if (condition !== undefined) words.push(condition === "absent" ? "NX" : "XX");
-    return (await this.command(...words)) !== null;
+    // An `await` here would keep the value in memory until the answer comes.
+    return this.command(...words).then((reply) => reply !== null);
   }
 
   del(...keys) {
@@ -226,7 +227,7 @@ class Node extends Commands {
 
   /** Publishes and does not ask how many received it: resolves as soon as it is on its way. */
   async send(channel, payload) {
-    await this.handle.publish(channel, payload, false);
+    return this.handle.publish(channel, payload, false).then(() => {});
   }
 
   /** Calls `listener(payload, channel)` for each message to a channel; gives a function that ends it. */

@@ -63,7 +63,7 @@ class ClusterPresence extends Leaderboard {
 
   async publish(topic, data) {
     if (topic === LOBBY) this.lobby.published(data);
-    await this.handle.publish(topic, JSON.stringify(data === undefined ? false : data));
+    return this.handle.publish(topic, JSON.stringify(data === undefined ? false : data)).then(() => {});
   }
 
   async exists(key) {
@@ -115,7 +115,8 @@ class ClusterPresence extends Leaderboard {
   }
 
   async hset(key, field, value) {
-    return (await this.handle.command(["HSET", key, field, value])) > 0;
+    // An `await` here would keep the value in memory until the answer comes.
+    return this.handle.command(["HSET", key, field, value]).then((count) => count > 0);
   }
 
   async hincrby(key, field, value) {

@@ -53,6 +53,7 @@ class Shared {
     this.number = 0;
     this.left = undefined;
     this.isGone = false;
+    this.backlogError = undefined;
     this.hold = setInterval(() => {}, FOREVER_MS).unref();
     try {
       this.native = new NativeNode(options, () => this.pump());
@@ -73,9 +74,24 @@ class Shared {
         begin(number);
       } catch (error) {
         this.take(number);
-        reject(error);
+        reject(this.failureOf(error));
       }
     });
+  }
+
+  /**
+   * What the addon has thrown, as the error of a call. Calls that find the queue full share one error: each has a stack.
+   *
+   * @param {Error} error
+   * @returns {Error}
+   */
+  failureOf(error) {
+    if (!error?.message?.startsWith("TRYAGAIN ")) return error;
+    if (!this.backlogError) {
+      this.backlogError = new QuorateError("TRYAGAIN", error.message);
+      Promise.resolve().then(() => (this.backlogError = undefined));
+    }
+    return this.backlogError;
   }
 
   next() {

@@ -14,7 +14,7 @@ use napi_derive::napi;
 use parking_lot::Mutex;
 use quorate::Node;
 use quorate::pubsub::Kind;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
@@ -102,7 +102,15 @@ impl NativeNode {
         let ear = Ear { lane: number, as_buffers, port: Arc::clone(&port) };
         let writing = watch::Sender::new(false);
         started(runtime())?.spawn(lane::run(ear, stage, inbox, writing.subscribe()));
-        Ok(NativeLane { outbox, writing, port, configured: self.limits, stage: self.stage.clone() })
+        let free_bytes = Arc::new(Semaphore::new(lane::WAITING_BYTES_MAX));
+        Ok(NativeLane {
+            outbox,
+            free_bytes,
+            writing,
+            port,
+            configured: self.limits,
+            stage: self.stage.clone(),
+        })
     }
 
     /// Waits until the node is ready.
@@ -254,6 +262,8 @@ impl NativeLane {
 #[napi]
 pub struct NativeLane {
     outbox: mpsc::Sender<Job>,
+    /// How many more bytes may wait.
+    free_bytes: Arc<Semaphore>,
     writing: watch::Sender<bool>,
     port: Arc<Port>,
     /// The limits until the node is ready.
@@ -267,17 +277,20 @@ impl std::fmt::Debug for NativeLane {
     }
 }
 
+/// Each method that takes a call throws `TRYAGAIN` when too much waits already.
 #[napi]
+#[expect(clippy::missing_errors_doc, reason = "all have the one error that is named above")]
 impl NativeLane {
     /// Does a command, its name first. Gives true for the first write of a turn of JavaScript, which waits for `end_turn`.
     #[napi]
-    pub fn command(&self, call: u32, words: Vec<Word>, manner: u32) -> bool {
+    pub fn command(&self, call: u32, words: Vec<Word>, manner: u32) -> Result<bool> {
         let words: Vec<Bytes> = words.into_iter().map(bytes).collect();
+        let send = self.reserve(call, words.iter().map(Bytes::len).sum())?;
         let command = Call::command(words, self.limits(), Manner(manner));
         let is_first = command.class() == Class::Write
             && self.writing.send_if_modified(|is_so| !std::mem::replace(is_so, true));
-        self.ask(call, command);
-        is_first
+        send(command);
+        Ok(is_first)
     }
 
     /// Lets the calls of this turn go, as one entry of the log.
@@ -288,72 +301,91 @@ impl NativeLane {
 
     /// Does several commands in one step.
     #[napi]
-    pub fn transaction(&self, call: u32, commands: Vec<Vec<Word>>, manner: u32) {
+    pub fn transaction(&self, call: u32, commands: Vec<Vec<Word>>, manner: u32) -> Result<()> {
         let words = |words: Vec<Word>| words.into_iter().map(bytes).collect();
-        let commands = commands.into_iter().map(words).collect();
-        self.ask(call, Call::transaction(commands, self.limits(), Manner(manner)));
+        let commands: Vec<Vec<Bytes>> = commands.into_iter().map(words).collect();
+        let size = commands.iter().flatten().map(Bytes::len).sum();
+        self.ask(call, size, Call::transaction(commands, self.limits(), Manner(manner)))
     }
 
     /// Asks something of the driver.
     #[napi]
-    pub fn driver(&self, call: u32, name: String, words: Vec<String>) {
-        match Listing::read(&name, words) {
-            Some(listing) => self.ask(call, Call::Driver(listing)),
-            None => {
-                let text = format!("ERR a driver has no '{name}'");
-                self.port.answer(call, Value::Error(Failure::coded(text)));
-            }
-        }
+    pub fn driver(&self, call: u32, name: String, words: Vec<String>) -> Result<()> {
+        let size = words.iter().map(String::len).sum();
+        let Some(listing) = Listing::read(&name, words) else {
+            let text = format!("ERR a driver has no '{name}'");
+            self.port.answer(call, Value::Error(Failure::coded(text)));
+            return Ok(());
+        };
+        self.ask(call, size, Call::Driver(listing))
     }
 
     /// Publishes a message.
     #[napi]
-    pub fn publish(&self, call: u32, channel: Word, payload: Word, is_counted: bool) {
+    pub fn publish(&self, call: u32, channel: Word, payload: Word, is_counted: bool) -> Result<()> {
         let (channel, payload) = (bytes(channel), bytes(payload));
-        self.ask(call, Call::Publish { channel, payload, is_counted });
+        let size = channel.len() + payload.len();
+        self.ask(call, size, Call::Publish { channel, payload, is_counted })
     }
 
     /// Subscribes to a channel or pattern.
     #[napi]
-    pub fn subscribe(&self, call: u32, name: Word, is_pattern: bool) {
-        self.ask(call, Call::Subscribe { kind: kind(is_pattern), name: bytes(name) });
+    pub fn subscribe(&self, call: u32, name: Word, is_pattern: bool) -> Result<()> {
+        let name = bytes(name);
+        self.ask(call, name.len(), Call::Subscribe { kind: kind(is_pattern), name })
     }
 
     /// Unsubscribes from it.
     #[napi]
-    pub fn unsubscribe(&self, call: u32, name: Word, is_pattern: bool) {
-        self.ask(call, Call::Unsubscribe { kind: kind(is_pattern), name: bytes(name) });
+    pub fn unsubscribe(&self, call: u32, name: Word, is_pattern: bool) -> Result<()> {
+        let name = bytes(name);
+        self.ask(call, name.len(), Call::Unsubscribe { kind: kind(is_pattern), name })
     }
 
     /// Gives the channels with a subscriber anywhere that match a pattern.
     #[napi]
-    pub fn channels(&self, call: u32, pattern: Word) {
-        self.ask(call, Call::Channels { pattern: bytes(pattern) });
+    pub fn channels(&self, call: u32, pattern: Word) -> Result<()> {
+        let pattern = bytes(pattern);
+        self.ask(call, pattern.len(), Call::Channels { pattern })
     }
 
     /// Asks whoever responds to a channel.
     #[napi]
-    pub fn request(&self, call: u32, channel: Word, payload: Word, timeout_ms: u32, manner: u32) {
+    pub fn request(
+        &self,
+        call: u32,
+        channel: Word,
+        payload: Word,
+        timeout_ms: u32,
+        manner: u32,
+    ) -> Result<()> {
         let (channel, payload) = (bytes(channel), bytes(payload));
         let timeout = Duration::from_millis(u64::from(timeout_ms));
-        let as_buffers = Manner(manner).as_buffers();
-        self.ask(call, Call::Request { channel, payload, timeout, as_buffers });
+        let (as_buffers, size) = (Manner(manner).as_buffers(), channel.len() + payload.len());
+        self.ask(call, size, Call::Request { channel, payload, timeout, as_buffers })
     }
 
     /// Waits until all calls before it have ended.
     #[napi]
-    pub fn flush(&self, call: u32) {
-        self.ask(call, Call::Flush);
+    pub fn flush(&self, call: u32) -> Result<()> {
+        self.ask(call, 0, Call::Flush)
     }
 
-    fn ask(&self, number: u32, call: Call) {
-        let job = Job { number, call, since: Instant::now() };
-        if self.outbox.try_send(job).is_err() {
+    fn ask(&self, number: u32, size: usize, call: Call) -> Result<()> {
+        self.reserve(number, size).map(|send| send(call))
+    }
+
+    /// Takes a place in the queue for a call of `size` bytes, and gives what puts the call there.
+    fn reserve(&self, number: u32, size: usize) -> Result<impl FnOnce(Call)> {
+        let size = u32::try_from(size.min(lane::WAITING_BYTES_MAX)).unwrap_or(u32::MAX);
+        let share = Arc::clone(&self.free_bytes).try_acquire_many_owned(size);
+        let (Ok(share), Ok(place)) = (share, self.outbox.try_reserve()) else {
+            let (calls, mebibytes) = (lane::WAITING_MAX, lane::WAITING_BYTES_MAX >> 20);
             let text = format!(
-                "TRYAGAIN {} calls wait already, or this node has stopped; it had no effect",
-                lane::WAITING_MAX
+                "{calls} calls or {mebibytes} MiB wait already, or this node has stopped; it had no effect; await earlier calls first"
             );
-            self.port.answer(number, Value::Error(Failure::coded(text)));
-        }
+            return Err(thrown(&Failure::new("TRYAGAIN", text)));
+        };
+        Ok(move |call| place.send(Job { number, call, since: Instant::now(), _bytes: share }))
     }
 }

@@ -15,7 +15,7 @@ use quorate::Node;
 use quorate::presence::driver::ClusterDriver;
 use quorate::presence::{self, ClusterPresence, Running};
 use quorate::pubsub::Subscriber;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::{OwnedSemaphorePermit, mpsc, watch};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::call::{self, Call, Class};
@@ -25,6 +25,8 @@ use crate::value::{Failure, Value};
 
 /// The most calls of a lane that wait to be begun.
 pub(crate) const WAITING_MAX: usize = 65_536;
+/// The most bytes that they have together, unless one alone is larger.
+pub(crate) const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// The most that are under way, or are taken from those that wait.
 const UNDER_WAY_MAX: usize = 1024;
 /// The most that go together, and the most bytes of them unless one alone is larger.
@@ -57,6 +59,8 @@ pub(crate) struct Job {
     pub(crate) number: u32,
     pub(crate) call: Call,
     pub(crate) since: Instant,
+    /// Its share of [`WAITING_BYTES_MAX`], until it is begun.
+    pub(crate) _bytes: OwnedSemaphorePermit,
 }
 
 /// What was done together, with what each came to.
