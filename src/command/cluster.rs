@@ -59,12 +59,17 @@ pub struct Agreement {
 pub(crate) struct Capacity {
     /// The largest value that its frames carry, in bytes.
     pub(crate) value_max: u64,
+    /// The largest state that its memory holds, in bytes; `u64::MAX` if its system does not tell.
+    pub(crate) state_max: u64,
 }
 
 impl Capacity {
     /// What both nodes can take.
     pub(crate) fn least(self, other: Self) -> Self {
-        Self { value_max: self.value_max.min(other.value_max) }
+        Self {
+            value_max: self.value_max.min(other.value_max),
+            state_max: self.state_max.min(other.state_max),
+        }
     }
 }
 

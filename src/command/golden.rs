@@ -44,7 +44,8 @@ const COMMANDS: &[&str] = &[
 ];
 
 fn agree() -> Action {
-    let (configured, capacity) = (Settings::default(), Capacity { value_max: 31 << 20 });
+    let (configured, capacity) =
+        (Settings::default(), Capacity { value_max: 31 << 20, state_max: 1 << 30 });
     Action::Agree(Box::new(Agreement { level: Level::V0_3, configured, capacity }))
 }
 

@@ -31,6 +31,8 @@ pub enum Setting {
     KeyMax,
     /// The largest value.
     ValueMax,
+    /// The largest size of the state; 0 for what the smallest member can hold.
+    StateMax,
 }
 
 /// What the number of a setting counts.
@@ -44,7 +46,7 @@ enum Unit {
 const MILLISECOND: u64 = 1_000_000;
 
 /// Each setting with its key, its unit and its default, in the order of the variants.
-const TABLE: [(Setting, &str, Unit, u64); 8] = [
+const TABLE: [(Setting, &str, Unit, u64); 9] = [
     (Setting::VotersTarget, "cluster.voters_target", Unit::Count, 3),
     (
         Setting::VoterReplaceAfter,
@@ -68,6 +70,7 @@ const TABLE: [(Setting, &str, Unit, u64); 8] = [
     (Setting::SessionTimeout, "cluster.session_timeout", Unit::Nanoseconds, 2_000 * MILLISECOND),
     (Setting::KeyMax, "cluster.key_max", Unit::Bytes, 64 << 10),
     (Setting::ValueMax, "cluster.value_max", Unit::Bytes, 16 << 20),
+    (Setting::StateMax, "cluster.state_max", Unit::Bytes, 0),
 ];
 
 impl Setting {

@@ -45,6 +45,7 @@ pub use self::config::{Config, Timing, Voting};
 pub use self::error::Error;
 pub use self::observers::lag::Lag;
 use self::observers::shared::Observers;
+pub(crate) use self::replica::budget::Budget;
 use self::replica::cluster_time::ClusterTime;
 use self::replica::engine::Engines;
 use self::replica::lease::Lease;
@@ -153,7 +154,8 @@ impl Own {
     fn of(timing: &Timing, voting: &Voting, limits: Limits, submission_max: usize) -> Self {
         Self {
             configured: config::settings(timing, voting, limits.value_max),
-            capacity: Capacity { value_max: submission_max as u64 },
+            capacity: Capacity { value_max: submission_max as u64, state_max: u64::MAX },
+            budget: Budget::default(),
             supported: Level::NEWEST,
             allowed: Level::NEWEST,
             wait: LEVEL_WAIT,

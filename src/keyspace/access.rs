@@ -263,14 +263,17 @@ impl Writer<'_> {
             !slot.deadline.is_some_and(|due| clocks.has_passed(due)) && !slot.value.is_gone(clocks)
         });
         let Some(slot) = slot else { return Ok(None) };
-        let before = slot.value.first_due();
-        let (result, change) = edit(slot.value)?;
-        if change == Change::Changed {
+        let (before, size_before) = (slot.value.first_due(), slot.value.footprint());
+        let edited = edit(slot.value);
+        let size_after = slot.value.footprint();
+        if matches!(edited, Ok((_, Change::Changed))) {
             *slot.revision = revision;
             let after = slot.value.first_due();
             database.set_first_due(key, before, after);
         }
-        Ok(Some(result))
+        // Also without a change that `WATCH` sees: the groups of a stream grow that way.
+        database.footprint.change(key, size_before, size_after);
+        edited.map(|(result, _)| Some(result))
     }
 
     /// Edits the collection behind a key: makes it if it is missing and that is wanted, removes it if it ends up empty.

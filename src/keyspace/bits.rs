@@ -178,6 +178,7 @@ impl Writer<'_> {
         });
         let end = written.map(length_for).max().unwrap_or(0);
         self.check_size(end)?;
+        self.check_text(key, end)?;
         let end = usize::try_from(end).unwrap_or(usize::MAX);
         let reader = self.reader();
         let text = reader.text(key)?;
@@ -218,6 +219,7 @@ impl Writer<'_> {
             self.delete(destination);
             return Ok(Reply::Integer(0));
         }
+        self.check_text(destination, length as u64)?;
         self.put_text(destination, combined(how, &texts, length).into(), None);
         self.note(destination, What::Set);
         Ok(Reply::count(length))

@@ -96,7 +96,7 @@ impl Keyspace {
         let Some(database) = self.databases.get_mut(usize::from(number)) else { return 0 };
         let Some(slot) = database.get_mut(key) else { return 0 };
         let Value::Hash(hash) = slot.value else { return 0 };
-        let before = hash.first_due();
+        let (before, size_before) = (hash.first_due(), hash.footprint());
         let hash = Arc::make_mut(hash);
         let mut gone = Vec::new();
         while gone.len() < most
@@ -106,7 +106,9 @@ impl Keyspace {
             gone.push(field);
         }
         let (after, is_empty) = (hash.first_due(), hash.len() == 0);
+        let size_after = hash.footprint();
         *slot.revision = revision;
+        database.footprint.change(key, size_before, size_after);
         database.set_first_due(key, before, after);
         if !self.bound.is_empty() {
             let mut writer = self.writer(number);

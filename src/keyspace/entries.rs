@@ -4,7 +4,6 @@
 //! group is in `group.rs`. Invariants: IDs grow from entry to entry, and none is greater than `last`; the first and the last block
 //! have entries.
 
-use std::collections::BTreeMap;
 use std::ops::Deref;
 use std::sync::Arc;
 
@@ -12,7 +11,8 @@ use bytes::Bytes;
 
 use super::block::{Block, ENTRIES_MAX, Place};
 use super::chunks::Chunks;
-use super::group::Group;
+use super::footprint::{BLOCK, parts};
+use super::group::Groups;
 use crate::command::stream::{Kept, Trim};
 use crate::command::{Reply, StreamId};
 
@@ -26,13 +26,15 @@ pub(crate) struct Stream {
     /// How many blocks have lost all their entries and stand between others.
     empty: usize,
     len: usize,
+    /// How many bytes the blocks have together.
+    bytes: usize,
     /// The greatest ID that an entry has had, or that was set.
     pub(crate) last: StreamId,
     /// The greatest ID that was removed by a client.
     pub(crate) deleted: StreamId,
     /// How many entries it has ever had.
     pub(crate) added: u64,
-    pub(crate) groups: BTreeMap<Bytes, Arc<Group>>,
+    pub(crate) groups: Groups,
 }
 
 /// Equal if they have the same entries and groups, and what comes next is kept alike.
@@ -49,6 +51,11 @@ impl Stream {
     /// How many entries there are.
     pub(crate) const fn len(&self) -> usize {
         self.len
+    }
+
+    /// Its size. Blocks without entries, which no snapshot has, do not count.
+    pub(super) fn footprint(&self) -> u64 {
+        parts(self.count_blocks(), BLOCK, self.bytes).saturating_add(self.groups.footprint())
     }
 
     /// How many pieces of memory it has.
@@ -84,7 +91,9 @@ impl Stream {
             && let Some(block) = self.blocks.get_mut(last)
         {
             if !block.is_full_for(fields) {
+                let before = block.bytes.len();
                 Arc::make_mut(block).push(id, fields);
+                self.bytes += block.bytes.len() - before;
                 return self.note_push(id);
             }
             // It grows no more. One that is shared has no room to spare.
@@ -92,7 +101,9 @@ impl Stream {
                 block.bytes.shrink_to_fit();
             }
         }
-        self.blocks.push_back(Arc::new(Block::new(id, fields)));
+        let block = Block::new(id, fields);
+        self.bytes += block.bytes.len();
+        self.blocks.push_back(Arc::new(block));
         self.note_push(id);
     }
 
@@ -106,6 +117,7 @@ impl Stream {
     pub(super) fn push_block(&mut self, block: Block) -> bool {
         let is_behind = self.last_id().is_none_or(|last| last < block.first);
         self.len += block.len as usize;
+        self.bytes += block.bytes.len();
         self.blocks.push_back(Arc::new(block));
         is_behind
     }
@@ -145,7 +157,9 @@ impl Stream {
             return false;
         }
         let Some(block) = self.blocks.get_mut(place).map(Arc::make_mut) else { return false };
+        let before = block.bytes.len();
         block.remove(id);
+        self.bytes -= before - block.bytes.len();
         self.len -= 1;
         if block.len == 0 {
             self.empty += 1;
@@ -223,6 +237,7 @@ impl Stream {
                 break;
             }
             self.empty -= usize::from(entries == 0);
+            self.bytes -= block.bytes.len();
             removed += entries;
             whole += 1;
         }
@@ -230,7 +245,9 @@ impl Stream {
         if part > 0
             && let Some(block) = self.blocks.get_mut(whole)
         {
+            let before = block.bytes.len();
             Arc::make_mut(block).remove_first(u32::try_from(part).unwrap_or(u32::MAX));
+            self.bytes -= before - block.bytes.len();
         }
         if whole == 0 {
             return (part, None);

@@ -8,6 +8,7 @@ use std::ops::Bound;
 use bytes::Bytes;
 
 use super::deadline::{Clocks, Deadline};
+use super::footprint::{FIELD, parts};
 use super::sorted::SortedSet;
 use super::table::Table;
 use crate::command::sorted_set::Span;
@@ -17,6 +18,8 @@ use crate::time::Timestamp;
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Hash {
     fields: Table<Bytes>,
+    /// How many bytes the values have together.
+    value_bytes: usize,
     /// None while no field expires.
     due: Option<Box<Due>>,
 }
@@ -91,6 +94,11 @@ impl Hash {
         self.fields.len()
     }
 
+    pub(super) fn footprint(&self) -> u64 {
+        let due = self.due.as_ref().map_or(0, |due| due.steady.footprint() + due.unix.footprint());
+        parts(self.len(), FIELD, self.fields.key_bytes() + self.value_bytes).saturating_add(due)
+    }
+
     /// All fields that are there, expired ones included.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Bytes)> {
         self.fields.iter()
@@ -110,12 +118,13 @@ impl Hash {
         if self.has_deadlines() {
             self.set_deadline(&field, None);
         }
-        self.fields.insert(field, value)
+        self.replace(field, value)
     }
 
     /// Sets a field and leaves it its deadline.
     pub(crate) fn replace(&mut self, field: Bytes, value: Bytes) -> Option<Bytes> {
-        self.fields.insert(field, value)
+        self.value_bytes += value.len();
+        self.fields.insert(field, value).inspect(|old| self.value_bytes -= old.len())
     }
 
     /// Removes a field and gives its value; the last field takes its place.
@@ -123,7 +132,7 @@ impl Hash {
         if self.has_deadlines() {
             self.set_deadline(field, None);
         }
-        self.fields.swap_remove(field)
+        self.fields.swap_remove(field).inspect(|old| self.value_bytes -= old.len())
     }
 
     /// Tells whether any field expires.

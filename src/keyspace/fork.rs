@@ -35,6 +35,7 @@ impl Keyspace {
             removed: Removed::default(),
             elements: 0,
             grown: Grown::default(),
+            allowance: self.allowance,
         }
     }
 

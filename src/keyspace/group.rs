@@ -4,9 +4,12 @@
 //! Invariant: an ID that is pending for the group is so for one of its consumers, and the reverse.
 
 use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::footprint::{CONSUMER, GROUP, PENDING, parts};
 use super::ranks::Ranks;
 use crate::command::StreamId;
 use crate::time::Timestamp;
@@ -46,6 +49,39 @@ pub(crate) struct Group {
     consumers: BTreeMap<u64, Consumer>,
     /// The number of the next consumer.
     next: u64,
+    /// How many bytes the names of the consumers have together.
+    name_bytes: usize,
+}
+
+/// The groups of a stream, by their names. A group is taken out to be changed, so that their size stays right.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Groups {
+    all: BTreeMap<Bytes, Arc<Group>>,
+    footprint: u64,
+}
+
+impl Deref for Groups {
+    type Target = BTreeMap<Bytes, Arc<Group>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.all
+    }
+}
+
+impl Groups {
+    pub(super) const fn footprint(&self) -> u64 {
+        self.footprint
+    }
+
+    pub(crate) fn insert(&mut self, name: Bytes, group: Arc<Group>) {
+        self.remove(&name);
+        self.footprint += group.footprint(&name);
+        self.all.insert(name, group);
+    }
+
+    pub(crate) fn remove(&mut self, name: &[u8]) -> Option<Arc<Group>> {
+        self.all.remove(name).inspect(|group| self.footprint -= group.footprint(name))
+    }
 }
 
 /// Equal if the same consumers have the same entries.
@@ -97,6 +133,12 @@ impl Group {
         self.pending.len()
     }
 
+    fn footprint(&self, name: &[u8]) -> u64 {
+        parts(1, GROUP, name.len())
+            + parts(self.consumers.len(), CONSUMER, self.name_bytes)
+            + parts(self.len(), PENDING, 0)
+    }
+
     /// How many pieces of memory it has.
     pub(super) fn pieces(&self) -> usize {
         self.consumers.len().saturating_add(self.len() / 64).saturating_add(1)
@@ -128,6 +170,7 @@ impl Group {
         let number = self.next;
         self.next = self.next.saturating_add(1);
         let (seen, active, pending) = (now, None, Ranks::default());
+        self.name_bytes += name.len();
         self.numbers.insert(name.clone(), number);
         self.consumers.insert(number, Consumer { name, seen, active, pending });
         number
@@ -136,6 +179,7 @@ impl Group {
     /// Removes a consumer with all that is pending for it; gives how much that was.
     pub(crate) fn expel(&mut self, name: &[u8]) -> Option<usize> {
         let consumer = self.consumers.remove(&self.numbers.remove(name)?)?;
+        self.name_bytes -= name.len();
         for id in consumer.pending(StreamId::MIN) {
             let rank = self.rank(id);
             self.pending.remove(rank);

@@ -90,6 +90,7 @@ impl Writer<'_> {
         if !replace && target.reader().record(to).is_some() {
             return Ok(Reply::flag(false));
         }
+        target.check_value(to, &record.value)?;
         target.note_replaced(to);
         let deadline = record.deadline();
         target.put(to, record.value, deadline);
@@ -138,6 +139,7 @@ impl Writer<'_> {
             self.delete(key);
             return Ok(Reply::Ok);
         }
+        self.check_value(key, &value)?;
         self.note_replaced(key);
         self.put(key, value, deadline);
         self.bind_all(key);

@@ -227,8 +227,7 @@ impl Writer<'_> {
         let index = index.ok_or(Error::NotInteger)?;
         let place = place(index, list.len()).ok_or(Error::IndexOutOfRange)?;
         self.edit(key, Missing::Leave, Some(What::SetElement), |list: &mut List| {
-            let there = list.get_mut(place).ok_or(Error::IndexOutOfRange)?;
-            there.clone_from(element);
+            list.replace(place, element.clone()).ok_or(Error::IndexOutOfRange)?;
             Ok(((), Change::Changed))
         })?;
         Ok(Reply::Ok)

@@ -30,9 +30,11 @@ mod entries;
 mod expire;
 mod field_expire;
 mod fields;
+mod footprint;
 mod fork;
 mod group;
 mod grown;
+mod growth;
 mod hash;
 mod index;
 mod inspect;
@@ -43,6 +45,7 @@ mod lcs;
 mod list;
 mod messages;
 mod notifications;
+mod quota;
 mod random;
 mod ranks;
 mod read;
@@ -54,6 +57,7 @@ mod sample;
 mod script;
 mod script_store;
 mod scripts;
+mod sequence;
 mod session;
 mod set;
 mod set_algebra;
@@ -94,12 +98,15 @@ pub use self::answer::{Answer, ELEMENTS_MAX, too_many_elements};
 pub(crate) use self::changes::Change;
 pub(crate) use self::cluster::Shared;
 use self::deletions::Deletions;
+pub(crate) use self::footprint::{AllKeys, KeySize, is_reserved};
 pub use self::grown::Grown;
 use self::interpreter::Rehearsal;
 pub use self::interpreter::{Calls, Interpreter, ScriptLimits, Stopped};
 pub(crate) use self::messages::{MessageCount, Published};
 use self::notifications::Notifications;
 pub use self::notifications::{Flags, Notification, UnknownFlag, What};
+use self::quota::Allowance;
+pub use self::quota::Usage;
 pub use self::read::Seen;
 pub use self::rehearsal::Rehearsed;
 pub use self::removed::Removed;
@@ -164,6 +171,8 @@ pub struct Keyspace {
     elements: usize,
     /// The streams to which it has added something. No part of the state.
     grown: Grown,
+    /// How far the current operation may grow the state. No part of the state.
+    allowance: Allowance,
 }
 
 /// How many keys a database has.
@@ -278,6 +287,7 @@ impl Keyspace {
             removed: Removed::default(),
             elements: 0,
             grown: Grown::default(),
+            allowance: Allowance::Limit,
         }
     }
 
@@ -484,8 +494,13 @@ impl Keyspace {
                 if self.is_any_changed(watched) {
                     return Reply::NilArray;
                 }
-                let mut apply = |operation| self.operation(session, None, operation, effects);
-                Reply::Array(operations.iter().map(&mut apply).collect())
+                if let Err(error) = self.check_transaction(operations) {
+                    return error.into();
+                }
+                self.allowing(Allowance::Admitted, |state| {
+                    let apply = |operation| state.operation(session, None, operation, effects);
+                    Reply::Array(operations.iter().map(apply).collect())
+                })
             }
         };
         self.serve_waits(&mut effects.served);

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use super::access::Writer;
 use super::deadline::Deadline;
 use super::interpreter::{Calls, Interpreter, Rehearsal, ScriptLimits, Stopped};
+use super::quota::{self, Allowance};
 use super::random::Random;
 use super::value::Value;
 use super::{Effects, Event, Keyspace, Outcome};
@@ -129,8 +130,8 @@ fn told(
     };
     let tell = |(request, reply): (&Request, &Reply)| match request {
         Request::One(operation) => Request::One(tell(operation)),
-        // A watched key has changed: none of it was run.
-        Request::Transaction { .. } if *reply == Reply::NilArray => request.clone(),
+        // A watched key has changed, or the state is full: none of it was run.
+        Request::Transaction { .. } if !matches!(reply, Reply::Array(_)) => request.clone(),
         Request::Transaction { watched, operations } => {
             let operations = operations.iter().map(&mut tell).collect();
             Request::Transaction { watched: watched.clone(), operations }
@@ -210,6 +211,7 @@ impl Rehearsal {
             Some(owner) => Binding::Client(owner.client),
         };
         let mut calls = Called {
+            allowance: writer.keyspace.allowance_of_script(),
             keyspace: writer.keyspace,
             effects,
             session: writer.session,
@@ -256,6 +258,8 @@ fn too_much(size: usize, limit: usize) -> Stopped {
 
 /// The calls of one script.
 struct Called<'a> {
+    /// How far it may grow the state once it has written.
+    allowance: Allowance,
     keyspace: &'a mut Keyspace,
     effects: &'a mut Effects,
     session: Option<SessionId>,
@@ -353,8 +357,16 @@ impl Called<'_> {
         let after = self.keyspace.revision.saturating_sub(self.revision);
         // What it reads is not kept until the entry is answered.
         let elements = std::mem::take(&mut self.keyspace.elements);
-        let reply = self.keyspace.operation(self.session, None, &operation, self.effects);
+        let allowance = if self.writes.is_empty() { Allowance::Limit } else { self.allowance };
+        let reply = self.keyspace.allowing(allowance, |state| {
+            state.operation(self.session, None, &operation, self.effects)
+        });
         self.keyspace.elements = elements;
+        if let Some(error) = quota::refusal_in(&reply).cloned() {
+            // No script expects an error between its writes, so all of them are undone.
+            let stopped = Stopped { error, is_late: false };
+            return if self.writes.is_empty() { Ok(reply) } else { Err(stopped) };
+        }
         if is_write {
             let Operation { database, binding, command } = operation;
             self.writes.push(Write { after, database, binding, command: Written(command) });

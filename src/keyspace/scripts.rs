@@ -5,6 +5,7 @@
 
 use super::Effects;
 use super::access::{Reader, Writer};
+use super::quota::Allowance;
 use super::script_store::ScriptStore;
 use crate::command::script::{Ran, ScriptName, Write};
 use crate::command::{Error, Reply, ScriptCommand};
@@ -67,7 +68,9 @@ impl Writer<'_> {
     fn called(&mut self, write: &Write, effects: &mut Effects) {
         // The reply was for the script, and is not kept until the entry is answered.
         let elements = std::mem::take(&mut self.keyspace.elements);
-        self.keyspace.operation(self.session, None, &write.operation(), effects);
+        self.keyspace.allowing(Allowance::Any, |state| {
+            state.operation(self.session, None, &write.operation(), effects)
+        });
         self.keyspace.elements = elements;
     }
 }

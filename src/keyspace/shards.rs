@@ -13,6 +13,7 @@ use super::Size;
 use super::census::Census;
 use super::deadline::{Clocks, Deadline};
 use super::fields::FirstDue;
+use super::footprint::Footprint;
 use super::table::Table;
 use super::text::Text;
 use super::value::{Record, Value};
@@ -34,6 +35,8 @@ pub(crate) struct Database {
     pub(super) shards: Vec<Arc<Shard>>,
     len: usize,
     pub(super) census: Census,
+    /// The size of all records. Whoever edits a value in place notes the change here.
+    pub(super) footprint: Footprint,
     /// Every key that has a deadline. Shared with a fork until one of them changes it.
     pub(super) deadlines: Arc<Deadlines>,
     /// Every hash whose fields expire, with the earliest of their deadlines of each kind.
@@ -75,7 +78,9 @@ impl Database {
         let shard = Arc::make_mut(self.shards.get_mut(shard_of(key))?);
         let (deadline, fields) = (record.deadline(), record.value.first_due());
         self.census.add(record.value.type_name());
+        let size = record.footprint(key);
         let old = shard.insert(key.into(), record);
+        self.footprint.change(key, old.as_ref().map_or(0, |old| old.footprint(key)), size);
         if let Some(old) = &old {
             self.census.remove(old.value.type_name());
         } else {
@@ -91,6 +96,7 @@ impl Database {
     pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Record> {
         let record = self.writable(key)?.swap_remove(key)?;
         self.len -= 1;
+        self.footprint.change(key, record.footprint(key), 0);
         self.census.remove(record.value.type_name());
         replace(&mut self.deadlines, key, [record.deadline()], [None]);
         self.set_first_due(key, record.value.first_due(), [None; 2]);
@@ -107,9 +113,10 @@ impl Database {
         let Some(record) = self.record_mut(key) else {
             return false;
         };
-        let before = record.deadline();
+        let (before, size_before) = (record.deadline(), record.footprint(key));
         record.set_deadline(deadline);
-        let after = record.deadline();
+        let (after, size_after) = (record.deadline(), record.footprint(key));
+        self.footprint.change(key, size_before, size_after);
         replace(&mut self.deadlines, key, [before], [after]);
         true
     }
@@ -176,6 +183,11 @@ impl Database {
     /// backward walk never misses one) and for snapshots.
     pub(crate) fn shards(&self) -> &[Arc<Shard>] {
         &self.shards
+    }
+
+    /// Shares the shards alone.
+    pub(super) fn without_deadlines(&self) -> Self {
+        Self { shards: self.shards.clone(), ..Self::default() }
     }
 
     fn record_mut(&mut self, key: &[u8]) -> Option<&mut Record> {

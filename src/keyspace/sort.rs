@@ -127,8 +127,9 @@ impl Writer<'_> {
         }
         let text = |reply| if let Reply::Bulk(text) = reply { text } else { Bytes::new() };
         let list: List = found.into_iter().map(text).collect();
-        let len = list.len();
-        self.put(destination, list.into_value(), None);
+        let (len, value) = (list.len(), list.into_value());
+        self.check_value(destination, &value)?;
+        self.put(destination, value, None);
         self.note(destination, What::StoreInOrder);
         Ok(Reply::count(len))
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::footprint::{ELEMENT, parts};
 use super::ranks::Ranks;
 use super::table::Table;
 use crate::command::sorted_set::{Query, Span};
@@ -39,6 +40,10 @@ impl SortedSet {
     /// How many members there are.
     pub(crate) fn len(&self) -> usize {
         self.members.len()
+    }
+
+    pub(super) fn footprint(&self) -> u64 {
+        parts(self.len(), ELEMENT, self.members.key_bytes())
     }
 
     pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {

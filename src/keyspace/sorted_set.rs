@@ -383,7 +383,11 @@ impl Writer<'_> {
         if set.is_empty() {
             self.delete(key);
         } else {
-            self.put(key, set.into_value(), None);
+            let value = set.into_value();
+            if let Err(error) = self.check_value(key, &value) {
+                return error.into();
+            }
+            self.put(key, value, None);
             self.note(key, what);
             self.bind_all(key);
         }

@@ -11,6 +11,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Owner;
+use super::footprint::{STAKE, parts};
 use super::shards::{SHARDS, shard_of};
 use crate::command::entry::DATABASES;
 use crate::ids::SessionId;
@@ -22,6 +23,13 @@ pub(crate) struct Spot {
     pub(crate) key: Bytes,
     /// The field of a hash or the member of a set; none for a string.
     pub(crate) element: Option<Bytes>,
+}
+
+impl Spot {
+    /// What each owner of it costs.
+    fn footprint(&self) -> u64 {
+        parts(1, STAKE, self.key.len() + self.element.as_ref().map_or(0, Bytes::len))
+    }
 }
 
 /// How owners stand to a value. The order of the variants is part of the snapshot's format.
@@ -63,12 +71,14 @@ pub(crate) struct Bound {
     homes: Vec<StakeHome>,
     /// What each owner has a stake in. Invariant: no set is empty.
     owners: BTreeMap<Owner, BTreeSet<Spot>>,
+    /// The size of all that `owners` lists.
+    footprint: u64,
 }
 
 impl Default for Bound {
     fn default() -> Self {
         let homes = (0..DATABASES).map(|_| StakeHome::default()).collect();
-        Self { homes, owners: BTreeMap::new() }
+        Self { homes, owners: BTreeMap::new(), footprint: 0 }
     }
 }
 
@@ -76,6 +86,10 @@ impl Bound {
     /// Tells whether nothing at all is bound.
     pub(crate) fn is_empty(&self) -> bool {
         self.owners.is_empty()
+    }
+
+    pub(super) const fn footprint(&self) -> u64 {
+        self.footprint
     }
 
     /// The stakes by database, for a snapshot.
@@ -106,7 +120,7 @@ impl Bound {
     pub(crate) fn put(&mut self, spot: Spot, stake: Stake) {
         self.remove(&spot);
         for owner in stake.owners() {
-            self.owners.entry(owner).or_default().insert(spot.clone());
+            self.list(owner, &spot);
         }
         if let Some(stakes) = self.writable(&spot) {
             stakes.insert(spot.element, stake);
@@ -126,7 +140,7 @@ impl Bound {
             return;
         };
         if edit(stake) {
-            self.owners.entry(owner).or_default().insert(spot.clone());
+            self.list(owner, spot);
         }
     }
 
@@ -175,7 +189,7 @@ impl Bound {
         for (element, stake) in &*stakes {
             let spot = Spot { database, key: key.clone(), element: element.clone() };
             for owner in stake.owners() {
-                self.owners.entry(owner).or_default().insert(spot.clone());
+                self.list(owner, &spot);
             }
         }
         if let Some(shard) = self.shard(database, key) {
@@ -192,6 +206,8 @@ impl Bound {
             *home = StakeHome::default();
         }
         self.owners.retain(|_, spots| {
+            let gone = spots.iter().filter(|spot| spot.database == database);
+            self.footprint -= gone.map(Spot::footprint).sum::<u64>();
             spots.retain(|spot| spot.database != database);
             !spots.is_empty()
         });
@@ -245,9 +261,17 @@ impl Bound {
         stake
     }
 
+    fn list(&mut self, owner: Owner, spot: &Spot) {
+        if self.owners.entry(owner).or_default().insert(spot.clone()) {
+            self.footprint += spot.footprint();
+        }
+    }
+
     fn unlist(&mut self, owner: Owner, spot: &Spot) {
         if let Some(spots) = self.owners.get_mut(&owner) {
-            spots.remove(spot);
+            if spots.remove(spot) {
+                self.footprint -= spot.footprint();
+            }
             if spots.is_empty() {
                 self.owners.remove(&owner);
             }

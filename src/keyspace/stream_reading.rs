@@ -54,6 +54,7 @@ impl Writer<'_> {
             let found = self.reader().group(key, &read.group)?;
             found.ok_or_else(|| no_group(Asked::Read, key, &read.group))?;
         }
+        self.check_group_read(read)?;
         let (now, level) = (self.keyspace.now, self.keyspace.level);
         let mut streams = Vec::new();
         for (key, after) in read.keys.iter().zip(&read.after) {

@@ -192,6 +192,7 @@ impl Writer<'_> {
         }
         let size = offset.saturating_add(value.len() as u64);
         self.check_size(size)?;
+        self.check_text(key, size)?;
         let too_long = || Error::TooLong { size, limit: usize::MAX as u64 };
         let end = usize::try_from(size).map_err(|_| too_long())?;
         let start = end.saturating_sub(value.len());

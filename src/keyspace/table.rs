@@ -20,11 +20,13 @@ pub(crate) struct Table<V, K = Bytes> {
     entries: Chunks<(K, V)>,
     /// None while there are few entries.
     index: Option<Box<Index>>,
+    /// How many bytes the keys have together.
+    key_bytes: usize,
 }
 
 impl<V, K> Default for Table<V, K> {
     fn default() -> Self {
-        Self { entries: Chunks::default(), index: None }
+        Self { entries: Chunks::default(), index: None, key_bytes: 0 }
     }
 }
 
@@ -39,6 +41,11 @@ impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
     /// How many entries there are.
     pub(crate) fn len(&self) -> usize {
         self.entries.len()
+    }
+
+    /// How many bytes the keys have together.
+    pub(crate) const fn key_bytes(&self) -> usize {
+        self.key_bytes
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Option<&V> {
@@ -72,6 +79,7 @@ impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
             index.insert(mark, place);
             index.fit(place + 1);
         }
+        self.key_bytes += key.len();
         self.entries.push_back((key, value));
         if self.index.is_none() && place >= FEW {
             let marks: Vec<_> = self.iter().map(|(key, _)| Mark::of(key)).collect();
@@ -105,6 +113,7 @@ impl<V: Clone, K: Clone + Deref<Target = [u8]>> Table<V, K> {
         } else if let Some(index) = &mut self.index {
             index.fit(last);
         }
+        self.key_bytes -= entry.0.len();
         Some(entry)
     }
 

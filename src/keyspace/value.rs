@@ -9,18 +9,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::chunks::Chunks;
 use super::deadline::{Clocks, Deadline, Until};
 use super::entries::Stream;
 use super::fields::FirstDue;
 pub(crate) use super::fields::Hash;
+pub(crate) use super::sequence::List;
 use super::sorted::SortedSet;
 use super::table::Table;
 use super::text::Text;
 use crate::command::arguments::parse_integer;
-
-/// Elements from left to right.
-pub(crate) type List = Chunks<Bytes>;
 
 /// Distinct members. A small set of integers is kept sorted and answers in ascending order, as Redis' intset does.
 #[derive(Clone, Debug, PartialEq)]

@@ -11,6 +11,9 @@ impl Writer<'_> {
         if !command.is_write() {
             return self.reader().command(command);
         }
+        if let Err(error) = self.check_command(command) {
+            return error.into();
+        }
         Reply::from_result(match command {
             Command::String(command) => self.string(command),
             Command::Counter(command) => self.counter(command),

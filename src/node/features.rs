@@ -4,7 +4,7 @@
 //! [`Node::settings`] has the values in effect.
 
 use super::config::FRAME_MARGIN;
-use super::{Config, Node};
+use super::{Config, Node, system};
 use crate::command::Level;
 use crate::command::cluster::Capacity;
 use crate::command::settings::{Setting, Settings};
@@ -34,9 +34,14 @@ impl Node {
 pub(super) fn own(config: &Config) -> Own {
     let (cluster, frames) = (&config.cluster, &config.transport.frame_max);
     let frame = frames.append.min(frames.forward).min(frames.snapshot).min(frames.follow);
+    let budget = system::budget(config.consensus.snapshot_log_bytes.as_u64());
     Own {
         configured: cluster.shared(),
-        capacity: Capacity { value_max: frame.as_u64().saturating_sub(FRAME_MARGIN.as_u64()) },
+        capacity: Capacity {
+            value_max: frame.as_u64().saturating_sub(FRAME_MARGIN.as_u64()),
+            state_max: budget.state_max(1),
+        },
+        budget,
         supported: cluster.supported_level(),
         allowed: cluster.feature_level_max.map_or(Level::NEWEST, Level::new),
         wait: cluster.feature_level_wait,

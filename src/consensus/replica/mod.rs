@@ -6,6 +6,7 @@
 pub(super) mod acks;
 mod append_stream;
 pub(super) mod background_drop;
+pub(super) mod budget;
 pub(super) mod cluster_time;
 pub(super) mod engine;
 pub(super) mod lease;

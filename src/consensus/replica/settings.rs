@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 use tokio::time::Interval;
 
+use super::budget::Budget;
 use crate::command::Level;
 use crate::command::cluster::Capacity;
 use crate::command::settings::{Setting, Settings};
@@ -27,6 +28,8 @@ use crate::transport::Terms;
 pub(crate) struct Own {
     pub(crate) configured: Settings,
     pub(crate) capacity: Capacity,
+    /// Its memory. The leader makes `state_max` of it, as it knows who shares a machine.
+    pub(crate) budget: Budget,
     /// The highest level that it can read and apply.
     pub(crate) supported: Level,
     /// The highest level that its operator allows.

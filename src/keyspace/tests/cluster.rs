@@ -13,7 +13,7 @@ fn settings(changes: &[(Setting, &str)]) -> Settings {
 }
 
 pub(super) fn agree(keyspace: &mut Keyspace, configured: Settings) {
-    let capacity = Capacity { value_max: 31 << 20 };
+    let capacity = Capacity { value_max: 31 << 20, state_max: 1 << 30 };
     let action = Action::Agree(Box::new(Agreement { level: Level::V0_3, configured, capacity }));
     keyspace.apply(1, &Entry { at: Timestamp::ZERO, action });
 }

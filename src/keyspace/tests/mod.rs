@@ -10,6 +10,7 @@ mod deadlines;
 mod dump;
 mod fields;
 mod large;
+mod memory;
 mod notifications;
 mod property;
 mod snapshot;

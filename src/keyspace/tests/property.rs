@@ -295,6 +295,7 @@ pub(super) fn check_invariants(keyspace: &Keyspace) {
         assert!(home.iter().all(|(_, record)| is_full(record)), "an empty hash");
     }
     check_stakes(keyspace);
+    super::memory::check_footprint(keyspace);
 }
 
 /// Stands for the name of a consumer, which is no text that could be read.

@@ -62,6 +62,9 @@ pub struct ClusterConfig {
     /// The largest value, and the largest single argument. Default 16 MiB. Raised: a larger write holds up the ones behind it,
     /// and the frames of `[transport]` must hold it. Lowered: larger values get an error.
     pub value_max: ByteSize,
+    /// The largest size of the state. Default 0: about a quarter of the memory that the smallest member may use. Raised: a leak may
+    /// end all nodes at once. Lowered: writes that add data get `OOM` errors sooner.
+    pub state_max: ByteSize,
     /// The highest feature level that this node lets its cluster rise to. Default none. With 2, release 0.2.0 can come back.
     pub feature_level_max: Option<u16>,
     /// How long all members must support a feature level before an upgraded cluster rises to it by itself. Default one day.
@@ -90,6 +93,7 @@ impl Default for ClusterConfig {
             session_timeout: Duration::from_secs(2),
             key_max: ByteSize::kib(64),
             value_max: ByteSize::mib(16),
+            state_max: ByteSize(0),
             feature_level_max: None,
             feature_level_wait: LEVEL_WAIT,
             played_level: None,
@@ -110,6 +114,7 @@ impl ClusterConfig {
             (Setting::SessionTimeout, nanoseconds(self.session_timeout)),
             (Setting::KeyMax, self.key_max.as_u64()),
             (Setting::ValueMax, self.value_max.as_u64()),
+            (Setting::StateMax, self.state_max.as_u64()),
         ])
     }
 

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 use crate::command::Level;
 use crate::command::cluster::Capacity;
 use crate::command::settings::Settings;
+use crate::consensus::replica::budget::Budget;
 use crate::consensus::replica::settings::Followed;
 use crate::consensus::replica::wire::{Answer, Call, Support};
 use crate::consensus::requests::shared::Requests;
@@ -35,6 +36,7 @@ pub(super) struct Description {
     since: Option<Timestamp>,
     configured: Settings,
     capacity: Capacity,
+    budget: Budget,
     followed: Followed,
 }
 
@@ -49,6 +51,7 @@ impl Requests {
             since: *self.features.since.lock(),
             configured: own.configured,
             capacity: own.capacity,
+            budget: own.budget,
             followed: *self.state.followed.borrow(),
         }
     }
@@ -130,6 +133,7 @@ impl Requests {
 /// One node that was asked.
 struct Member {
     name: String,
+    host: String,
     has_session: bool,
     said: Option<Description>,
 }
@@ -148,7 +152,7 @@ impl Members {
             let has_session = node == shared.node || sessions.values().any(|it| it.node == node);
             async move {
                 let said = shared.ask_node(node, &placement, support).await;
-                (node, Member { name: placement.name, has_session, said })
+                (node, Member { name: placement.name, host: placement.host, has_session, said })
             }
         };
         let answers = join_all(all.iter().map(ask)).await.into_iter();
@@ -198,7 +202,12 @@ impl Members {
 
     /// What the smallest of them can take.
     pub(super) fn capacity(&self) -> Option<Capacity> {
-        self.answers().map(|said| said.capacity).reduce(Capacity::least)
+        let each = self.0.values().filter_map(|Member { host, said, .. }| {
+            let nodes = self.0.values().filter(|other| other.host == *host).count();
+            let said = said.as_ref()?;
+            Some(Capacity { state_max: said.budget.state_max(nodes), ..said.capacity })
+        });
+        each.reduce(Capacity::least)
     }
 
     /// Names the members that keep the cluster from `level`, if there are any.

@@ -1,0 +1,60 @@
+//! How large a state a node can hold, given what its system lets it use.
+//!
+//! Owns that calculation. `node/system.rs` reads the limits, and the leader knows how many nodes share a machine. Invariant: the
+//! result follows from limits and never from free memory, so it changes only when a member comes or goes.
+
+use serde::{Deserialize, Serialize};
+
+/// The state gets one of so many parts of a process's memory. A node that receives a snapshot holds two states, and the rest is
+/// for buffers and for the program around the node.
+const PARTS: u64 = 4;
+
+/// How much memory a node may use, in bytes. What its system does not tell is absent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Budget {
+    /// The least limit on its process alone.
+    pub(crate) process: Option<u64>,
+    /// The least limit of its cgroups, and how many processes share that at most.
+    pub(crate) group: Option<(u64, u64)>,
+    /// What its machine has.
+    pub(crate) machine: Option<u64>,
+    /// What its log may take.
+    pub(crate) log: u64,
+}
+
+impl Budget {
+    /// The largest state with `nodes` nodes on the machine, in whole MiB; `u64::MAX` if no limit is known.
+    pub(crate) fn state_max(self, nodes: usize) -> u64 {
+        // Steps of powers of two: most nodes that come or go change nothing, and cost no entry in the log.
+        let share = |bytes: u64, nodes: u64| bytes / nodes.max(1).next_power_of_two();
+        let nodes = nodes as u64;
+        let group = self.group.map(|(bytes, processes)| share(bytes, nodes.min(processes)));
+        let machine = self.machine.map(|bytes| share(bytes, nodes));
+        let Some(memory) = [self.process, group, machine].into_iter().flatten().min() else {
+            return u64::MAX;
+        };
+        let state = (memory - self.log.min(memory / 2)) / PARTS;
+        (state >> 20).max(1) << 20
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MIB: u64 = 1 << 20;
+
+    #[test]
+    fn the_state_gets_a_quarter_of_the_least_limit_beside_the_log() {
+        let machine = Budget { machine: Some(8256 * MIB), log: 64 * MIB, ..Budget::default() };
+        let of = |budget: Budget, nodes| budget.state_max(nodes) / MIB;
+        assert_eq!([1, 2, 3, 4, 5].map(|nodes| of(machine, nodes)), [2048, 1016, 500, 500, 242]);
+        assert_eq!(of(Budget { process: Some(464 * MIB), ..machine }, 4), 100);
+        // A container of its own, and one that all nodes share.
+        assert_eq!(of(Budget { group: Some((1088 * MIB, 1)), ..machine }, 4), 256);
+        assert_eq!(of(Budget { group: Some((1088 * MIB, 9)), ..machine }, 4), 52);
+        assert_eq!(of(Budget { process: Some(64 * MIB), ..machine }, 0), 8);
+        assert_eq!(of(Budget { process: Some(0), ..machine }, 1), 1);
+        assert_eq!(Budget::default().state_max(1), u64::MAX);
+    }
+}
