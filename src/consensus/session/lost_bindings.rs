@@ -16,7 +16,7 @@ use crate::command::{
     StringCommand, sorted_set,
 };
 use crate::ids::{NodeId, SessionId};
-use crate::keyspace::{Keyspace, Owner, Taken, TakenWhat};
+use crate::keyspace::{Keyspace, Owner, Taken, TakenWhat, is_reserved};
 
 /// A piece of bound state, and the client it was bound to; 0 for the node itself.
 pub(crate) type Piece = (u64, Taken);
@@ -109,11 +109,15 @@ impl LostBindings {
         }
         pieces.retain(|(client, _)| *client == 0 || is_there(*client));
         let mut plan: Vec<(Vec<Operation>, Vec<Piece>)> = Vec::new();
-        let mut bytes = 0usize;
+        // A full state refuses a transaction whole, so what may use its reserve goes apart.
+        pieces.sort_by_key(|(_, piece)| !is_reserved(&piece.key));
+        let (mut bytes, mut was_reserved) = (0usize, false);
         for (client, piece) in pieces {
+            let is_alike = was_reserved == is_reserved(&piece.key);
+            was_reserved = is_reserved(&piece.key);
             let operation = put_back(client, &piece);
             bytes = bytes.saturating_add(codec::size_of(&operation));
-            match plan.last_mut().filter(|_| bytes <= bytes_max) {
+            match plan.last_mut().filter(|_| is_alike && bytes <= bytes_max) {
                 Some((operations, pieces)) => {
                     operations.push(operation);
                     pieces.push((client, piece));
@@ -135,6 +139,7 @@ impl LostBindings {
         self.under_way = self.under_way.saturating_sub(1);
         let replies = match replies {
             [Reply::Array(replies)] => replies.as_slice(),
+            [Reply::Error(_)] => return self.lost.extend(pieces.into_iter().map(|(_, it)| it)),
             _ => &[],
         };
         for (at, (_, piece)) in pieces.into_iter().enumerate() {
@@ -277,6 +282,23 @@ mod tests {
             lost_bindings.put_back(pieces, &[reply]);
         }
         count
+    }
+
+    #[test]
+    fn room_listings_go_apart_and_a_refused_transaction_is_lost() {
+        let mut lost_bindings = LostBindings::default();
+        lost_bindings.lose(OLD);
+        let [other, listing] = ["h", "roomcaches"].map(|key| taken(key, field("a")));
+        lost_bindings.give_back(vec![(0, other.clone()), (0, listing)]);
+        let replies =
+            [Reply::Array(vec![Reply::Integer(1)]), crate::command::Error::text("OOM").into()];
+        for ((_, pieces), reply) in
+            lost_bindings.plan(|_| true, usize::MAX).into_iter().zip(replies)
+        {
+            lost_bindings.put_back(pieces, &[reply]);
+        }
+        let renewal = lost_bindings.renewal().unwrap();
+        assert_eq!((renewal.restored, renewal.lost), (1, vec![other]));
     }
 
     #[test]
