@@ -7,7 +7,15 @@ tests:
       - { series: 'quorate_raft_has_leader{instance="a"}', values: "1 1 0 0 0 0 0 0" }
       - { series: 'quorate_subscribers_lost_total{instance="a", cause="slow"}', values: "0 0 0 0 7 7 7 7" }
       - { series: 'quorate_subscribers_lost_uncounted_total{instance="a"}', values: "0x8" }
+      - { series: 'quorate_state_bytes{instance="a"}', values: "85x8" }
+      - { series: 'quorate_state_max_bytes{instance="a"}', values: "100x8" }
     alert_rule_test:
+      - eval_time: 90s
+        alertname: QuorateStateLarge
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "the state on a has 80 % of its limit: the log names the largest keys" }
+      - { eval_time: 90s, alertname: QuorateStateFull, exp_alerts: [] }
       - { eval_time: 30s, alertname: QuorateWritesRefused, exp_alerts: [] }
       - eval_time: 90s
         alertname: QuorateWritesRefused

@@ -34,6 +34,17 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "1 of 100 requests to {{ $labels.instance }} takes more than 250 ms"
+      - alert: QuorateStateLarge
+        expr: quorate_state_bytes >= 0.8 * quorate_state_max_bytes
+        for: 1m
+        labels: { severity: warning }
+        annotations:
+          summary: "the state on {{ $labels.instance }} has 80 % of its limit: the log names the largest keys"
+      - alert: QuorateStateFull
+        expr: quorate_state_bytes >= 0.98 * quorate_state_max_bytes
+        labels: { severity: critical }
+        annotations:
+          summary: "the state on {{ $labels.instance }} is full: writes that add data get OOM errors"
       - alert: QuorateFollowsLate
         expr: quorate_follow_delay_p99_seconds > 1
         for: 5m

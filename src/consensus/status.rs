@@ -12,7 +12,7 @@ use crate::consensus::Consensus;
 use crate::consensus::observers::lag::Lag;
 use crate::consensus::voters::memory::LastDecision;
 use crate::ids::{FormationId, NodeId, Placement, SessionId};
-use crate::keyspace::{Keyspace, Owner, Size};
+use crate::keyspace::{AllKeys, Keyspace, Owner, Size, Usage};
 
 /// What a node is in the Raft group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -97,6 +97,22 @@ impl Consensus {
     #[must_use]
     pub fn sizes(&self) -> Vec<Size> {
         self.shared.state.with(Keyspace::sizes)
+    }
+
+    /// The size of the state and its limit, as far as this node has applied the log.
+    #[must_use]
+    pub fn usage(&self) -> Usage {
+        self.shared.state.with(Keyspace::usage)
+    }
+
+    /// The largest state that the smallest member can hold.
+    pub(crate) fn state_capacity(&self) -> u64 {
+        self.shared.state.with(Keyspace::shared).map_or(u64::MAX, |it| it.capacity.state_max)
+    }
+
+    /// Shares all keys of this moment.
+    pub(crate) fn all_keys(&self) -> AllKeys {
+        self.shared.state.with(Keyspace::all_keys)
     }
 
     /// How many keys of each type there are, as far as this node has applied the log.

@@ -175,6 +175,7 @@ fn begin(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     let tasks = (accepting, living, telling, tokio::spawn(notify::run(node.clone())));
     tokio::spawn(lifecycle::watch_failures(node.clone(), tasks));
     tokio::spawn(overview::answer(node.clone()));
+    tokio::spawn(super::memory::watch(node.clone()));
 }
 
 /// Where a process of this machine holds its lock.

@@ -26,6 +26,7 @@ mod jobs_tests;
 mod lifecycle;
 #[cfg(test)]
 mod logged_message_tests;
+mod memory;
 mod messages;
 pub mod meter;
 mod notify;

@@ -84,6 +84,7 @@ impl Node {
         let (state, reason) = self.state(&raft);
         let name = self.0.transport.identity().name.clone();
         let expires = self.0.transport.certificate_expires();
+        let usage = self.usage();
         Status {
             node: NodeStatus {
                 id: self.0.id,
@@ -119,6 +120,8 @@ impl Node {
             requests: self.0.meter.read(),
             messages: messages(self.pubsub().traffic()),
             keys: self.0.consensus.kinds().into_iter().map(|(k, n)| (k, n as u64)).collect(),
+            state_bytes: usage.used,
+            state_max_bytes: usage.limit,
         }
     }
 

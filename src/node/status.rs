@@ -46,6 +46,10 @@ pub struct Status {
     pub messages: MessagesStatus,
     /// How many keys of each type there are in all databases, by the names that `TYPE` gives.
     pub keys: BTreeMap<&'static str, u64>,
+    /// The size of the state in bytes, by the formula that all nodes share.
+    pub state_bytes: u64,
+    /// Its limit; none before the cluster has agreed on one.
+    pub state_max_bytes: Option<u64>,
 }
 
 /// The requests of Redis clients and of the program that one node has answered since its start. Those that wait for an element of

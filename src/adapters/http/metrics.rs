@@ -75,14 +75,23 @@ pub(super) fn text(status: &Status) -> String {
     counter(&mut out, "quorate_messages_unreliable_total", help, unreliable);
     let help = "Messages handed to subscriptions of this node.";
     counter(&mut out, "quorate_messages_delivered_total", help, delivered);
-    head(&mut out, "gauge", "quorate_keys", "Keys by type, in all databases.");
-    for (kind, count) in &status.keys {
-        sample(&mut out, &format!("quorate_keys{{type=\"{kind}\"}}"), count);
-    }
+    state(&mut out, status);
     lanes(&mut out, &status.lanes);
     subscribers(&mut out, &status.subscribers);
     process(&mut out);
     out
+}
+
+/// Writes how many keys the state has, its size and its limit.
+fn state(out: &mut String, status: &Status) {
+    head(out, "gauge", "quorate_keys", "Keys by type, in all databases.");
+    for (kind, count) in &status.keys {
+        sample(out, &format!("quorate_keys{{type=\"{kind}\"}}"), count);
+    }
+    gauge(out, "quorate_state_bytes", "The size of the state.", status.state_bytes);
+    if let Some(limit) = status.state_max_bytes {
+        gauge(out, "quorate_state_max_bytes", "The limit on that size.", limit);
+    }
 }
 
 /// The last leader that a node heard of may have died with the majority.

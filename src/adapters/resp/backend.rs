@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use super::discovery::Discovery;
 use crate::command::{Operation, Reply, Request};
 use crate::consensus::{Client, Receipt};
-use crate::keyspace::{Flags, Keyspace, Size, Snapshot};
+use crate::keyspace::{Flags, Keyspace, Size, Snapshot, Usage};
 use crate::node::bind::Patterns;
 use crate::node::status::State;
 use crate::node::{self, Interrupt, Node};
@@ -124,6 +124,9 @@ pub(super) trait Backend: Discovery + Send + Sync + 'static {
 
     /// The state as this node has applied it.
     fn snapshot(&self) -> Snapshot;
+
+    /// The size of the state and its limit.
+    fn usage(&self) -> Usage;
 }
 
 #[async_trait]
@@ -236,6 +239,10 @@ impl Backend for Node {
 
     fn snapshot(&self) -> Snapshot {
         self.consensus().with_state(Keyspace::snapshot)
+    }
+
+    fn usage(&self) -> Usage {
+        self.usage()
     }
 
     fn facts(&self) -> Facts {

@@ -58,6 +58,11 @@ impl Node {
         }
     }
 
+    /// Notes trouble that all nodes see, and that they call `about`.
+    pub(in crate::node) fn note_trouble(&self, about: &str, text: String) {
+        self.0.history.note(Kind::Trouble, about.to_owned(), text);
+    }
+
     /// Notes that a process of this host has ended without leaving.
     pub(in crate::node) fn note_death(&self, node: NodeId) {
         let sessions = self.0.consensus.sessions().borrow().clone();

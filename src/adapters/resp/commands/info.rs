@@ -123,15 +123,16 @@ fn clients(connection: &Connection, fields: &mut Fields) {
     fields.add("tracking_clients", 0);
 }
 
-/// The memory of the whole process, the program around the node included: the allocator is the program's, so that what is used is
-/// not told from what is resident. No limit stands on it.
-fn memory(_: &Connection, fields: &mut Fields) {
+/// `used_memory` is the size of the state, which `maxmemory` limits. The resident size and its peak are those of the whole process,
+/// the program around the node included.
+fn memory(connection: &Connection, fields: &mut Fields) {
+    let usage = connection.shared.backend.usage();
     let Memory { resident, resident_peak, machine } = Memory::read();
-    fields.add_size("used_memory", resident);
+    fields.add_size("used_memory", Some(usage.used));
     fields.add_size("used_memory_rss", resident);
     fields.add_size("used_memory_peak", resident_peak);
     fields.add_size("total_system_memory", machine);
-    fields.add_size("maxmemory", Some(0));
+    fields.add_size("maxmemory", Some(usage.limit.unwrap_or(0)));
     fields.add("maxmemory_policy", "noeviction");
 }
 

@@ -1,7 +1,7 @@
 //! CONFIG: the parameters of Redis that clients ask for, or set in passing.
 //!
-//! Owns their names, what they read as, and what may be set. What SET changes holds on this node until it stops: the configuration is
-//! a file. Invariant: SET confirms only what holds then, or what makes no difference here, so that a client never believes
+//! Owns their names, what they read as, and what may be set. What SET changes holds on this node until it stops; only `maxmemory`
+//! holds for the cluster. Invariant: SET confirms only what holds then, or what makes no difference here, so that a client never believes
 //! something that is not so.
 
 use std::collections::BTreeMap;
@@ -13,16 +13,18 @@ use super::super::connection::Connection;
 use super::super::server::Shared;
 use super::super::slow_log::ENTRIES_MAX;
 use super::{Row, help};
-use crate::command::Error;
 use crate::command::arguments::parse_integer;
 use crate::command::entry::DATABASES;
 use crate::command::glob;
+use crate::command::settings::Setting;
+use crate::command::{ClusterCommand, Command, Error, Operation, Reply, Request};
 use crate::keyspace::{Flags, UnknownFlag};
+use crate::node;
 use crate::pubsub::QueueLimits;
 
 pub(super) const ROWS: &[Row] = &[
     Row::now("config|get", 0, get),
-    Row::now("config|set", 0, set),
+    Row::later("config|set", 0, |connection, words| Box::pin(set(connection, words))),
     Row::now("config|resetstat", 0, reset_stats),
     Row::now("config|help", 0, config_help),
 ];
@@ -44,6 +46,7 @@ enum Change {
     SlowerThan(i64),
     SlowEntries(usize),
     Moot(&'static str, String),
+    StateMax(u64),
 }
 
 const IMMUTABLE: Set = Set::Same("can't set immutable config");
@@ -71,7 +74,14 @@ const PARAMETERS: &[Parameter] = &[
         |shared| shared.config.clients_max.to_string(),
         Set::Same("set resp.clients_max in the configuration file"),
     ),
-    Parameter("maxmemory", |_| "0".to_owned(), EVICTION),
+    Parameter(
+        "maxmemory",
+        |shared| shared.backend.usage().limit.unwrap_or(0).to_string(),
+        Set::Anything(|value| {
+            let size = bytes(value).map(Change::StateMax);
+            size.ok_or_else(|| "argument must be a memory value".to_owned())
+        }),
+    ),
     Parameter("maxmemory-policy", |_| "noeviction".to_owned(), EVICTION),
     Parameter("min-replicas-to-write", |_| "0".to_owned(), IMMUTABLE),
     Parameter(
@@ -247,7 +257,24 @@ fn bytes(text: &str) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(factor)
 }
 
-fn set(connection: &mut Connection, words: &[Bytes]) {
+/// Sets the limit on the size of the state for the whole cluster. Writes the error, and gives false, if that fails.
+async fn set_state_max(connection: &mut Connection, size: u64) -> bool {
+    let backend = &connection.shared.backend;
+    // A cluster without a limit may have no shared settings yet.
+    if size == 0 && backend.usage().limit.is_none() {
+        return true;
+    }
+    let command = Command::Cluster(ClusterCommand::Set(vec![(Setting::StateMax, size)]));
+    let reply = backend.execute(vec![Request::One(Operation::new(0, command))]).await.pop();
+    match reply.unwrap_or(Err(node::Error::Stopped)) {
+        Ok(Reply::Error(error)) => connection.error(&error.to_string()),
+        Ok(_) => return true,
+        Err(error) => connection.node_error(&error),
+    }
+    false
+}
+
+async fn set(connection: &mut Connection, words: &[Bytes]) {
     let (pairs, odd) = words.get(2..).unwrap_or_default().as_chunks::<2>();
     if !odd.is_empty() {
         return connection.error(&Error::WrongArity("config|set".to_owned()).to_string());
@@ -270,6 +297,14 @@ fn set(connection: &mut Connection, words: &[Bytes]) {
             Some(Ok(change)) => changes.extend(change),
         }
     }
+    // It is the only change that can fail, so it goes first.
+    let size =
+        |change: &Change| if let Change::StateMax(size) = change { Some(*size) } else { None };
+    if let Some(size) = changes.iter().rev().find_map(size)
+        && !set_state_max(connection, size).await
+    {
+        return;
+    }
     let shared = &connection.shared;
     for change in changes {
         match change {
@@ -277,6 +312,7 @@ fn set(connection: &mut Connection, words: &[Bytes]) {
             Change::SlowerThan(micros) => shared.slow_log.set_slower_than(micros),
             Change::SlowEntries(count) => shared.slow_log.set_entries_max(count),
             Change::Moot(name, value) => drop(shared.moot.lock().insert(name, value)),
+            Change::StateMax(_) => {}
         }
     }
     connection.ok();
@@ -295,7 +331,7 @@ fn config_help(connection: &mut Connection, _: &[Bytes]) {
             "GET <pattern> [<pattern> ...]",
             "    The parameters that match, with their values.",
             "SET <parameter> <value> [...]",
-            "    Changes notify-keyspace-events and slowlog-* on this node, and confirms what is so already or makes no difference here; anything else is set in the configuration file.",
+            "    Changes maxmemory for the cluster, notify-keyspace-events and slowlog-* on this node, and confirms what is so already or makes no difference here; anything else is set in the configuration file.",
             "RESETSTAT",
             "    Sets the counters of INFO to zero.",
         ],

@@ -174,9 +174,9 @@ async fn info_tells_what_is_measured_and_nothing_else() {
     if cfg!(target_os = "linux") {
         let size = |name| field(name).and_then(|text| text.parse::<u64>().ok()).unwrap_or(0);
         let (used, peak) = (size("used_memory"), size("used_memory_peak"));
-        assert!(used > 1_000_000 && peak > 1_000_000, "{info}");
+        assert!((300..1_000).contains(&used) && peak > 1_000_000, "{info}");
         assert!(size("used_memory_rss") > 1_000_000 && size("total_system_memory") > used);
-        assert!(field("used_memory_human").is_some_and(|text| text.ends_with('M')), "{info}");
+        assert!(field("used_memory_rss_human").is_some_and(|text| text.ends_with('M')), "{info}");
         assert!(field("used_cpu_user").is_some());
     }
 }

@@ -34,7 +34,7 @@ use crate::command::entry::Binding;
 use crate::command::{Error as CommandError, Operation, Reply, Request};
 use crate::consensus::{Client as NodeClient, Clients, Receipt, Receipts};
 use crate::ids::{SessionId, WaitId};
-use crate::keyspace::{Flags, Keyspace, Limits, Size};
+use crate::keyspace::{Flags, Keyspace, Limits, Size, Usage};
 use crate::node::bind::{Bind, BindTo, Patterns};
 use crate::node::{self, Interrupt};
 use crate::pubsub::{
@@ -167,6 +167,10 @@ impl Backend for FakeNode {
 
     async fn watch(&self, _database: u8, _keys: &[Bytes]) -> Result<u64, node::Error> {
         Ok(self.keyspace.lock().revision())
+    }
+
+    fn usage(&self) -> Usage {
+        self.keyspace.lock().usage()
     }
 
     async fn unix_time(&self) -> Timestamp {
