@@ -45,7 +45,7 @@ export interface NodeOptions {
  * Why a call failed. `code` says what is known: `TRYAGAIN` and `CLUSTERDOWN` it had no effect, `UNKNOWN` it may have had its
  * effect, `STOPPED` this node has left, `CONFIG` an option is wrong, `START` the node could not start; for requests
  * `NORESPONDERS`, `GONE`, `DECLINED`, `TIMEOUT`, `BUSY`; `TOOLARGE` and `FULL` name their limits; anything else is the first word of
- * Redis' own error (`WRONGTYPE`, `ERR`, …).
+ * Redis' own error (`WRONGTYPE`, `ERR`, `OOM` when the state is full, …).
  */
 export declare class QuorateError extends Error {
   readonly code: string;

@@ -89,7 +89,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
                 free_addresses(1)?.first().copied().ok_or_else(|| Failure::new("no port"))?;
             // The same limit of a reply as ours, or a transaction would take all memory there is.
             let more = ["--client-output-buffer-limit", "normal 268435456 0 0"];
-            let program = command(&program, Some(FILES_MAX));
+            let program = command(&program, Some(FILES_MAX), None);
             Some(RedisServer::start_command(program, address, &more).await?)
         }
         None => {

@@ -315,6 +315,7 @@ impl Group {
             more,
             environment: BTreeMap::new(),
             files_max: None,
+            data_max: None,
         };
         if self.is_meeting {
             (options.seeds, options.bootstrap_expect, options.secret_file) =

@@ -181,12 +181,17 @@ impl Drop for Process {
     }
 }
 
-/// Makes the command that runs `program`, with a limit of open files if one is given.
+/// Makes the command that runs `program`, with limits on open files and on bytes of memory if they are given.
 #[must_use]
-pub fn command(program: &Path, files_max: Option<u64>) -> Command {
-    let Some(limit) = files_max else { return Command::new(program) };
+pub fn command(program: &Path, files_max: Option<u64>, data_max: Option<u64>) -> Command {
+    let files = files_max.map(|count| format!("ulimit -n {count} && "));
+    let data = data_max.map(|bytes| format!("ulimit -d {} && ", bytes / 1024));
+    let limits: String = files.into_iter().chain(data).collect();
+    if limits.is_empty() {
+        return Command::new(program);
+    }
     let mut command = Command::new("sh");
-    command.args(["-c", "ulimit -n \"$0\" && exec \"$@\"", &limit.to_string()]).arg(program);
+    command.args(["-c", &format!("{limits}exec \"$0\" \"$@\"")]).arg(program);
     command
 }
 

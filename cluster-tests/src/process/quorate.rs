@@ -117,6 +117,8 @@ pub struct NodeOptions {
     pub environment: BTreeMap<String, String>,
     /// How many files the process may open, if that is to be less than this program may
     pub files_max: Option<u64>,
+    /// How many bytes of memory it may take (`ulimit -d`).
+    pub data_max: Option<u64>,
 }
 
 impl NodeOptions {
@@ -165,7 +167,7 @@ impl Node {
     /// # Errors
     /// When the program cannot be started.
     pub fn spawn(program: &Path, options: &NodeOptions, folder: &Path) -> Outcome<Process> {
-        let mut command = super::command(program, options.files_max);
+        let mut command = super::command(program, options.files_max, options.data_max);
         command.args(options.arguments()).envs(&options.environment).current_dir(folder);
         Process::start(&options.name, command, folder)
     }
