@@ -15,6 +15,7 @@ pub mod fault;
 pub mod fleet;
 pub mod host;
 pub mod invariants;
+pub mod levels;
 pub mod nemesis;
 pub mod run;
 pub mod scenario;

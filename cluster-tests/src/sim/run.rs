@@ -121,6 +121,7 @@ fn whole(setup: Setup, mut steps: Vec<Step>, is_verbose: bool) -> (Report, Vec<L
             let step = steps.remove(place);
             world.inject(step.fault, step.target, at_seconds(step.length));
         }
+        world.upgrade_next();
         nemesis.act(world);
         false
     });

@@ -98,7 +98,7 @@ impl Scenario {
             setup.workloads.clone_from(workloads);
         }
         // They would disturb what the seed once showed.
-        (setup.has_jobs, setup.has_rushes) = (false, false);
+        (setup.has_jobs, setup.has_rushes, setup.upgrade) = (false, false, None);
         setup.faults.retain(|kind| Kind::ALL.contains(kind));
         if let Some(faults) = &self.faults {
             setup.faults.clone_from(faults);

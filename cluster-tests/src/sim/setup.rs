@@ -11,6 +11,7 @@ use quorate::transport::{Link, Secret};
 use serde::{Deserialize, Serialize};
 
 use super::fault::Kind;
+use super::levels::Upgrade;
 use crate::chance::Chance;
 
 /// What clients do.
@@ -132,6 +133,8 @@ pub struct Setup {
     pub has_jobs: bool,
     /// Whether clients now and then use the registers without a pause.
     pub has_rushes: bool,
+    /// Whether the first processes are of an older release, and what their successors bring.
+    pub upgrade: Option<Upgrade>,
     /// Whether leaders answer reads on a lease. If so, no leader is paused with its clocks.
     pub has_leader_lease: bool,
     /// How many clients each process has.
@@ -175,6 +178,8 @@ impl Setup {
         let is_pair = odds(&mut root.branch(), 10);
         let mut machines = root.branch();
         let has_freezes = odds(&mut machines, 25);
+        let upgrades =
+            [(70, None), (15, Some(Upgrade::Program)), (15, Some(Upgrade::ProgramAndTimes))];
         let mut drawn = Self {
             seed,
             length_ms: u64::try_from(length.as_millis()).unwrap_or(u64::MAX),
@@ -199,6 +204,7 @@ impl Setup {
             has_jobs: odds(&mut jobs, 40),
             has_rushes: odds(&mut jobs, 60),
             has_leader_lease: !has_freezes || odds(&mut machines, 40),
+            upgrade: weighted(&mut root.branch(), &upgrades).flatten(),
             clients: 1 + load.below(3),
             rate: 30 + load.below(51) as u64,
         };

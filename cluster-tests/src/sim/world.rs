@@ -144,6 +144,7 @@ impl World {
         }
         if self.is_at(WATCH) {
             self.watch_leaders();
+            self.watch_levels();
         }
     }
 
@@ -163,7 +164,7 @@ impl World {
         false
     }
 
-    fn is_at(&self, every: Duration) -> bool {
+    pub(super) fn is_at(&self, every: Duration) -> bool {
         self.now.as_millis().is_multiple_of(every.as_millis())
     }
 
@@ -324,6 +325,7 @@ impl World {
         self.hosts[number].address = address;
         let seeds = self.hosts.iter().map(|host| host.address.to_string()).collect();
         let mut config = self.setup.config(number, address, seeds);
+        self.choose_release(number, &mut config);
         if self.seats[number].home.is_some() {
             config.node.host = Some(format!("elsewhere-{number}"));
         }

@@ -1,0 +1,80 @@
+//! Upgrades in the simulator: the first processes play a release of the level before, and all later ones are new.
+//!
+//! Owns the operator who replaces the old processes while other faults go on. Invariant: the feature level does not rise while an old
+//! process is a member.
+
+use std::time::Duration;
+
+use quorate::Config;
+use quorate::command::Level;
+use quorate::node::status::{Role, Status};
+use quorate::storage::Survival;
+use serde::{Deserialize, Serialize};
+
+use super::fault::{Kind, Target};
+use super::world::World;
+
+/// How long a machine is without a process when the operator replaces it.
+const RESTART: Duration = Duration::from_millis(200);
+/// The first processes have started by then.
+const FIRST_STARTS: Duration = Duration::from_secs(2);
+
+/// What the later processes of a run have that the first ones lack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Upgrade {
+    /// The newest feature level.
+    Program,
+    /// Shorter heartbeat and election times too.
+    ProgramAndTimes,
+}
+
+impl World {
+    /// Makes the configuration of a process that starts that of an old or a new one.
+    pub(super) fn choose_release(&self, number: usize, config: &mut Config) {
+        let Some(upgrade) = self.setup.upgrade else { return };
+        let cluster = &mut config.cluster;
+        cluster.feature_level_wait = Duration::from_secs(1);
+        if self.now < FIRST_STARTS {
+            cluster.played_level = (number < self.setup.nodes).then_some(Level::V0_2);
+        } else if upgrade == Upgrade::ProgramAndTimes {
+            cluster.heartbeat_interval = cluster.heartbeat_interval * 4 / 5;
+            cluster.election_timeout_min = cluster.election_timeout_min * 4 / 5;
+            cluster.election_timeout_max = cluster.election_timeout_max * 4 / 5;
+        }
+    }
+
+    fn old_processes(&self) -> Vec<usize> {
+        let is_old = |number: &usize| {
+            let node = self.hosts[*number].node();
+            node.is_some_and(|node| node.config().cluster.played_level.is_some())
+        };
+        (0..self.hosts.len()).filter(is_old).collect()
+    }
+
+    /// Replaces the next old process, if all nodes serve.
+    pub(super) fn upgrade_next(&mut self) {
+        if self.now >= FIRST_STARTS
+            && self.is_at(Duration::from_millis(500))
+            && let Some(number) = self.old_processes().first()
+            && self.is_whole()
+        {
+            self.inject(Kind::Leave, Target::Machine(*number), RESTART);
+        }
+    }
+
+    /// Finds a level that rose too early. An old process that was no member then is refused, and the operator replaces it.
+    pub(super) fn watch_levels(&mut self) {
+        for number in self.old_processes() {
+            let has_risen = |(_, status): &(usize, Status)| {
+                status.raft.role == Role::Leader && status.cluster.level > Level::V0_2.number()
+            };
+            let Some((_, leader)) = self.statuses().into_iter().find(has_risen) else { return };
+            let own = leader.members.iter().find(|it| Some(it.id) == self.seats[number].id);
+            if own.is_some_and(|member| member.role.is_some()) {
+                self.find(format!("level: it rose while the old n{number} is a member"));
+            }
+            self.note(format!("n{number} is too old, and is replaced"));
+            self.kill(number, Survival::Everything, self.now + RESTART);
+        }
+    }
+}
