@@ -93,7 +93,8 @@ impl<'a> Growth<'a> {
             | Command::SortedSet(_)
             | Command::Bits(_)
             | Command::Sort(_)
-            | Command::Cluster(_) => None,
+            | Command::Cluster(_)
+            | Command::Publish(_) => None,
         };
         needed.map_or_else(Footprint::default, |(key, bytes)| Footprint::of(key, bytes))
     }

@@ -78,10 +78,8 @@ impl Own {
 
 /// The settings as release 0.2.0 compares them in a hello. It refuses any other key or text.
 pub(crate) fn as_compared(settings: &Settings) -> Vec<(String, String)> {
-    let text = |setting| match setting {
-        Setting::KeyMax | Setting::ValueMax => settings.get(setting).to_string(),
-        other => settings.show(other),
-    };
+    let is_size = |setting| matches!(setting, Setting::KeyMax | Setting::ValueMax);
+    let text = |it| if is_size(it) { settings.get(it).to_string() } else { settings.show(it) };
     let known = Setting::all().filter(|setting| *setting <= Setting::ValueMax);
     known.map(|setting| (setting.key().to_owned(), text(setting))).collect()
 }

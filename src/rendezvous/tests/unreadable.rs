@@ -50,7 +50,7 @@ fn pieces(file: &Path) -> Vec<bytes::Bytes> {
 }
 
 fn raise(level: Level) -> Entry {
-    let capacity = Capacity { value_max: 1 << 30 };
+    let capacity = Capacity { value_max: 1 << 30, state_max: u64::MAX };
     let agreement = Agreement { level, configured: Settings::default(), capacity };
     Entry { at: Timestamp::ZERO, action: Action::Agree(Box::new(agreement)) }
 }
