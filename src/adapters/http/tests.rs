@@ -24,7 +24,7 @@ fn status(state: State, reason: Option<&str>) -> Status {
     let address = SocketAddr::from(([127, 0, 0, 1], 7370));
     Status {
         state_bytes: 0,
-        state_max_bytes: None,
+        state_max_bytes: Some(1 << 30),
         node: NodeStatus {
             id,
             name: "o\"ne".to_owned(),
