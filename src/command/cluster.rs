@@ -3,10 +3,12 @@
 //! Owns their words and their data. What they do stands in `keyspace/cluster.rs`. Invariant: none of them is logged below
 //! [`Level::V0_3`], except the agreement that raises the level.
 
+use std::time::Duration;
+
 use serde::{Deserialize, Serialize};
 
 use super::arguments::Arguments;
-use super::settings::{Setting, Settings};
+use super::settings::{Mistake, Setting, Settings};
 use super::table::{Rows, Spec};
 use super::{Command, Error, Level};
 
@@ -97,7 +99,21 @@ fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             return Err(refused(format!("{} is given twice", setting.key())));
         }
         let value = setting.parse(&String::from_utf8_lossy(&value));
+        let value = value.and_then(|value| check_range(setting, value));
         changes.push((setting, value.map_err(|mistake| refused(mistake.to_string()))?));
     }
     Ok(Command::Cluster(ClusterCommand::Set(changes)))
+}
+
+/// Refuses times with which a cluster might not get the leader or the sessions to take them back.
+fn check_range(setting: Setting, value: u64) -> Result<u64, Mistake> {
+    let time = Duration::from_nanos(value);
+    let allowed = if setting == Setting::ElectionTimeoutMax && time > Duration::from_secs(60) {
+        "at most 60s"
+    } else if setting == Setting::SessionTimeout && time < Duration::from_millis(200) {
+        "at least 200ms"
+    } else {
+        return Ok(value);
+    };
+    Err(Mistake::Range { key: setting.key(), found: setting.show(value), allowed })
 }

@@ -73,6 +73,8 @@ fn wrong_settings_are_refused_whole() {
             "voters_target 5 heartbeat_interval 150ms",
             "at most half of cluster.election_timeout_min",
         ),
+        ("election_timeout_max 1day", "at most 60s"),
+        ("session_timeout 11ms", "at least 200ms"),
         ("voters_target 2", "is not 1, 3 or 5"),
         ("value_max 32MiB", "raise transport.frame_max"),
         ("heartbeat_interval 100", "is not a duration"),
