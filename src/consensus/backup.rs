@@ -254,7 +254,7 @@ impl Consensus {
     pub(crate) fn reach(&self) -> Reach {
         let (epoch, applied) =
             (self.shared.links.formation().epoch, self.shared.state.applied_index());
-        Reach { epoch, applied, unapplied: BTreeMap::new() }
+        Reach { epoch, applied, limits: self.shared.state.limits(), unapplied: BTreeMap::new() }
     }
 
     /// The lock of this node, for tests that kill it within their own process.

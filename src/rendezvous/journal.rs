@@ -19,11 +19,12 @@ use super::fence::allow;
 use super::journal_files::{JournalName, JournalWriter};
 use super::place::MeetingPlace;
 use super::replay::Reader;
+use crate::command::settings::Setting;
 use crate::command::{Entry, Level};
 use crate::consensus::{Backup, Inherited, Reach, Recorder};
 use crate::host::Place;
 use crate::ids::{FormationId, NodeId};
-use crate::keyspace::{Keyspace, Limits};
+use crate::keyspace::Keyspace;
 use crate::node::Node;
 
 /// A journal is renewed when its entries have more bytes than this, and more than its base.
@@ -39,7 +40,6 @@ pub(super) struct Journal {
     place: MeetingPlace,
     locks: Place,
     node: NodeId,
-    limits: Limits,
     formation: watch::Receiver<FormationId>,
     open: Mutex<Open>,
     /// Held by whoever writes a base or removes journals.
@@ -117,7 +117,6 @@ impl Journal {
             place,
             locks,
             node: node.id(),
-            limits: Limits { value_max: node.config().cluster.value_max.as_u64() },
             formation,
             open: Mutex::new(Open { epoch, ..Open::default() }),
             turn: tokio::sync::Mutex::default(),
@@ -251,7 +250,7 @@ impl Journal {
         let mut dead = self.place.young_journals(Duration::MAX);
         dead.retain(|name| self.is_dead(name.node));
         let reader = Reader { place: self.place.clone(), locks: self.locks.clone() };
-        let limits = self.limits;
+        let limits = own.limits;
         let read = move || {
             let end = reader.beyond(&dead, &own)?;
             end.map(|end| reader.replay(end.name, limits).map(|it| (end.epoch, it))).transpose()
@@ -287,5 +286,5 @@ impl Journal {
 /// Tells whether a node votes or soon will. An observer needs no journal: a voter has applied each entry before it.
 fn is_needed(node: &Node) -> bool {
     let sessions = node.consensus().sessions().borrow().len();
-    node.consensus().votes() || sessions <= usize::from(node.config().cluster.voters_target)
+    node.consensus().votes() || sessions <= node.settings().count(Setting::VotersTarget)
 }

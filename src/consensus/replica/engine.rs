@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tokio::time::Instant;
 
 use super::links::Links;
 use super::log::LogStore;
@@ -38,6 +39,8 @@ pub(crate) enum Phase {
 pub(crate) struct Engines {
     /// The times of the engine that was started last.
     timing: parking_lot::Mutex<Timing>,
+    /// When that engine had started.
+    started: parking_lot::Mutex<Instant>,
     pub(crate) phase: watch::Sender<Phase>,
     /// The gate of the present engine's way to the state.
     pub(crate) gate: parking_lot::Mutex<ApplyGate>,
@@ -49,6 +52,7 @@ impl Engines {
     pub(crate) fn new(timing: Timing) -> Self {
         Self {
             timing: parking_lot::Mutex::new(timing),
+            started: parking_lot::Mutex::new(Instant::now()),
             phase: watch::Sender::new(Phase::Running(0)),
             gate: parking_lot::Mutex::default(),
             turn: tokio::sync::Mutex::new(0),
@@ -57,6 +61,11 @@ impl Engines {
 
     pub(crate) fn timing(&self) -> Timing {
         *self.timing.lock()
+    }
+
+    /// For how long the engine has run.
+    pub(crate) fn age(&self) -> Duration {
+        self.started.lock().elapsed()
     }
 
     /// Starts an engine on what the log and the state hold, with the times in effect.
@@ -76,6 +85,7 @@ impl Engines {
         let machine = Machine::new(Arc::clone(state), gate, snapshots.clone());
         let network = Network { links: Arc::clone(links), state: Arc::clone(state) };
         let raft = Raft::new(node, settings, network, log.clone(), machine).await;
+        *self.started.lock() = Instant::now();
         raft.map_err(|error| {
             disk_error(log, snapshots).unwrap_or_else(|| Error::Fatal(error.to_string()))
         })

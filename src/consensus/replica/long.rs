@@ -71,9 +71,19 @@ impl Long {
         self.hidden.send_replace(Some(id));
     }
 
-    /// Waits until an entry may be seen whose work is done.
-    pub(super) async fn wait(&self, id: LogId, took: Duration) {
+    /// Notes that the work on an entry is done.
+    pub(super) fn offer(&self, id: LogId, took: Duration) {
         self.ready.send_replace(Some(Ready { id, took }));
+    }
+
+    /// Forgets the entry of an engine that has stopped.
+    pub(crate) fn give_up(&self) {
+        self.ready.send_if_modified(|ready| ready.take().is_some());
+        self.hidden.send_if_modified(|hidden| hidden.take().is_some());
+    }
+
+    /// Waits until an entry may be seen.
+    pub(super) async fn wait(&self, id: LogId) {
         let mut allowed = self.allowed.subscribe();
         // The sender lives as long as this.
         let _allowed = allowed.wait_for(|allowed| *allowed == Some(id)).await.is_ok();

@@ -79,14 +79,16 @@ impl Machine {
     /// Applies an entry that takes long: to a fork of the state, which takes its place when the entry may be seen.
     async fn apply_aside(&self, entry: &LogEntry, ours: Arc<Entry>) -> Result<(), io::Error> {
         let (id, state, start) = (entry.log_id(), Arc::clone(&self.state), Instant::now());
-        state.long.hide(id);
+        // Each step under the gate: the next engine may work on the same entry.
+        self.gate.pass(|| state.long.hide(id))?;
         let forked = long::aside(move || state.apply_to_fork(id, &ours)).await?;
+        self.gate.pass(|| self.state.long.offer(id, start.elapsed()))?;
         tokio::select! {
-            () = self.state.long.wait(id, start.elapsed()) => {}
+            () = self.state.long.wait(id) => {}
             () = self.gate.closed() => {}
         }
-        self.state.long.reveal(id);
         self.gate.pass(|| {
+            self.state.long.reveal(id);
             let deed = self.state.take_fork(id, forked);
             finish_one(&self.state, entry, None, deed);
         })

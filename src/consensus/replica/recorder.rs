@@ -9,13 +9,15 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use crate::command::Entry;
-use crate::keyspace::Keyspace;
+use crate::keyspace::{Keyspace, Limits};
 
 /// How far the state and the log of a node reach.
 #[derive(Debug)]
 pub(crate) struct Reach {
     pub(crate) epoch: u64,
     pub(crate) applied: u64,
+    /// Those of its cluster, for a journal whose state has no settings yet.
+    pub(crate) limits: Limits,
     /// The rest of its log, which may not be committed. None for an entry that is not for the state.
     pub(crate) unapplied: BTreeMap<u64, Option<Arc<Entry>>>,
 }

@@ -75,7 +75,10 @@ impl Requests {
             Ok(Ok((own, heard))) if own.committed && vote == Some(own) => heard,
             _ => None,
         };
-        let since = heard.map_or(Duration::MAX, |at| at.elapsed());
+        // A new engine gives its start as the time of its vote, but holds to no leader until it has heard one.
+        let age = self.engines.age();
+        let since =
+            heard.map(|at| at.elapsed()).filter(|since| *since < age).unwrap_or(Duration::MAX);
         Answer::GivenVote {
             vote,
             holds_for: longest

@@ -43,7 +43,8 @@ pub(super) async fn newest(shared: &Survival) -> Result<(Basis, u64), String> {
         EntryPayload::Blank | EntryPayload::Membership(_) => None,
     };
     let unapplied = rest.iter().map(|entry| (entry.index(), payload(entry))).collect();
-    Ok(match recorder.inherit(Reach { epoch, applied, unapplied }).await? {
+    let limits = shared.state.limits();
+    Ok(match recorder.inherit(Reach { epoch, applied, limits, unapplied }).await? {
         Some(Inherited { epoch, index, keyspace }) => {
             tracing::warn!(
                 epoch,

@@ -211,6 +211,7 @@ impl Survival {
             tracing::warn!(%error, "the engine did not stop cleanly");
         }
         self.engines.gate.lock().close();
+        self.state.long.give_up();
         self.state.stand.tell(|| Seen::EngineStopped);
         raft.metrics().borrow_watched().current_term
     }
@@ -218,6 +219,7 @@ impl Survival {
     /// Applies what is left of the log when the engine has stopped for good.
     pub(crate) async fn finish(&self) -> Result<(), Error> {
         self.engines.gate.lock().close();
+        self.state.long.give_up();
         self.apply_rest().await
     }
 

@@ -25,7 +25,9 @@ pub(crate) async fn reform(
     origin: String,
 ) {
     let held = shared.yield_promise.next_of(shared.node);
-    let next = held.unwrap_or_else(|| before.next(shared.draw()));
+    // An inherited journal may be of a later epoch than the one that was promised.
+    let next =
+        held.filter(|held| held.follows(before)).unwrap_or_else(|| before.next(shared.draw()));
     tracing::warn!(%before, %next, reason = origin, "forming the cluster anew from this node");
     if let Err(error) = shared.rebase(basis, next).await {
         tracing::error!(%error, "could not form the cluster anew");

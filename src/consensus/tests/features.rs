@@ -242,3 +242,17 @@ async fn a_leader_refuses_a_forwarded_write_that_it_cannot_read() {
     assert_eq!(answer.refused_from, Some(7));
     write(follower, "f", "v").await.unwrap();
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_restarted_engine_promises_nothing_before_it_has_heard_its_leader() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network).await;
+    let follower = nodes.iter().find(|node| !leads(node)).unwrap();
+    network.isolate(follower.candidate.placement.address);
+    let shared = &follower.consensus.shared;
+    let slow = configured(Setting::HeartbeatInterval, "100ms").configured;
+    shared.state.followed.send_modify(|followed| followed.in_effect = slow);
+    until("the new times", || shared.engines.timing() == Timing::of(&slow)).await;
+    let Answer::GivenVote { holds_for, .. } = shared.tell_vote().await else { panic!("no vote") };
+    assert_eq!(holds_for, Duration::ZERO);
+}
