@@ -111,10 +111,10 @@ impl Node {
         let name = config.node.name.as_ref().map_or_else(|| id.to_string(), ToString::to_string);
         let credentials = config.credentials(draw())?;
         let identity = identity(&config, id, &name);
+        let brought = features::own(&config, matches!(socket, Socket::Simulated(_)));
         let parts = crate::transport::Parts { socket, rng_seed: draw() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
-        let brought = features::own(&config);
         transport.set_terms(brought.terms(Level::V0_2, &brought.configured, false));
         let (placement, facts) = introduce(&config, &name, &transport);
         let (cluster, address) = (config.cluster.id.clone(), transport.advertised());

@@ -31,10 +31,12 @@ impl Node {
 }
 
 /// What a node's program and configuration bring to its cluster.
-pub(super) fn own(config: &Config) -> Own {
+pub(super) fn own(config: &Config, is_simulated: bool) -> Own {
     let (cluster, frames) = (&config.cluster, &config.transport.frame_max);
     let frame = frames.append.min(frames.forward).min(frames.snapshot).min(frames.follow);
-    let budget = system::budget(config.consensus.snapshot_log_bytes.as_u64());
+    let log = config.consensus.snapshot_log_bytes.as_u64();
+    // A simulation must not depend on the machine that runs it.
+    let budget = if is_simulated { Default::default() } else { system::budget(log) };
     Own {
         configured: cluster.shared(),
         capacity: Capacity {
