@@ -26,6 +26,8 @@ pub enum Upgrade {
     Program,
     /// Shorter heartbeat and election times too.
     ProgramAndTimes,
+    /// The newest feature level, but the operator forgets the last old process. For scenarios.
+    AllButOne,
 }
 
 impl World {
@@ -53,9 +55,10 @@ impl World {
 
     /// Replaces the next old process, if all nodes serve.
     pub(super) fn upgrade_next(&mut self) {
+        let forgotten = usize::from(self.setup.upgrade == Some(Upgrade::AllButOne));
         if self.now >= FIRST_STARTS
             && self.is_at(Duration::from_millis(500))
-            && let Some(number) = self.old_processes().first()
+            && let Some(number) = self.old_processes().get(forgotten)
             && self.is_whole()
         {
             self.inject(Kind::Leave, Target::Machine(*number), RESTART);

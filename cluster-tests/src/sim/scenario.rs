@@ -9,6 +9,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::fault::{Kind, Target};
+use super::levels::Upgrade;
 use super::setup::{Setup, Workload};
 use crate::failure::{Failure, Outcome};
 
@@ -60,6 +61,8 @@ pub struct Scenario {
     pub workloads: Option<Vec<Workload>>,
     /// How many operations a second.
     pub rate: Option<u64>,
+    /// Whether the first processes are old, and how they are replaced.
+    pub upgrade: Option<Upgrade>,
     /// What may go wrong by chance.
     pub faults: Option<Vec<Kind>>,
     /// What happens.
@@ -98,7 +101,7 @@ impl Scenario {
             setup.workloads.clone_from(workloads);
         }
         // They would disturb what the seed once showed.
-        (setup.has_jobs, setup.has_rushes, setup.upgrade) = (false, false, None);
+        (setup.has_jobs, setup.has_rushes, setup.upgrade) = (false, false, self.upgrade);
         setup.faults.retain(|kind| Kind::ALL.contains(kind));
         if let Some(faults) = &self.faults {
             setup.faults.clone_from(faults);
