@@ -1,14 +1,50 @@
 //! Which formation of which cluster something belongs to.
 //!
-//! Owns the three numbers and their text form. Does not decide when a cluster is formed anew. Invariant: two formations of
-//! different lineages have nothing in common; of one lineage, at most the formation with the highest epoch goes on.
+//! Owns the three numbers, their text form, and which of two formations ranks higher. Does not decide when a cluster is formed anew.
+//! Invariants: two formations of different lineages have nothing in common; of one branch, at most the formation with the highest
+//! epoch goes on; the rank of a formation never changes.
+//!
+//! Survivors that continue without a full proof begin a *branch*, because the others may go on too. Release 0.2.0 takes the
+//! numbers for random ones.
+//!
+//! ```text
+//! lineage            12 bits set | 36 bits: when it was founded, in eighths of a second | 16 random bits
+//! draw on a branch   12 bits set | 12 bits: depth | 8 bits: survivors | 16 bits drawn for the branch | 16 random bits
+//! ```
 
+use std::cmp::Reverse;
 use std::fmt;
 use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
 use super::Error;
+
+/// Marks a lineage that has a date, and a draw that has a branch.
+const MARK: u64 = 0xfff << 52;
+/// The bits of either that are random.
+const RANDOM: u64 = 0xffff;
+
+/// The formations that share one history, in which each has all that the one before had acknowledged.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Branch {
+    lineage: u64,
+    /// Zero for the branch that the lineage began with.
+    bits: u64,
+}
+
+impl Branch {
+    /// How many times survivors have branched off on the way to it.
+    const fn depth(self) -> u64 {
+        self.bits >> 40 & 0xfff
+    }
+}
+
+impl fmt::Display for Branch {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}-{:016x}", self.lineage, self.bits)
+    }
+}
 
 /// Names one formation of a cluster. Two clusters that share a name and a secret differ in it, and refuse each other's
 /// Raft traffic; so do the cluster before and after it was formed anew.
@@ -38,10 +74,50 @@ impl FormationId {
         Self { lineage: draw.max(1), epoch: 1, draw: draw.max(1) }
     }
 
+    /// The same with its date, by which the older of two clusters is known. `now` is in milliseconds since 1970.
+    pub(crate) fn founded(now: u64, draw: u64) -> Self {
+        let lineage = MARK | ((now / 125) << 16 & !MARK) | draw & RANDOM;
+        Self { lineage, epoch: 1, draw: unmarked(draw) }
+    }
+
     /// Gives the formation in which survivors of this one go on.
     #[must_use]
     pub fn next(self, draw: u64) -> Self {
-        Self { lineage: self.lineage, epoch: self.epoch.saturating_add(1), draw: draw.max(1) }
+        let draw = match self.branch().bits {
+            0 => unmarked(draw),
+            bits => bits | draw & RANDOM,
+        };
+        Self { lineage: self.lineage, epoch: self.epoch.saturating_add(1), draw }
+    }
+
+    /// Gives the formation in which so many survivors go on while others may do so too.
+    pub(crate) fn branch_off(self, survivors: usize, draw: u64) -> Self {
+        let depth = self.branch().depth().saturating_add(1).min(0xfff);
+        let survivors = u64::from(u8::try_from(survivors).unwrap_or(u8::MAX));
+        let draw = MARK | depth << 40 | survivors << 32 | draw & 0xffff_ffff;
+        Self { draw, ..self.next(0) }
+    }
+
+    pub(crate) const fn branch(self) -> Branch {
+        let has_branch = self.epoch > 1 && self.draw & MARK == MARK;
+        Branch { lineage: self.lineage, bits: if has_branch { self.draw & !RANDOM } else { 0 } }
+    }
+
+    /// Tells whether this one has all that `other` had acknowledged, which has ended.
+    pub(crate) fn succeeds(self, other: Self) -> bool {
+        self.follows(other) && self.branch() == other.branch()
+    }
+
+    /// Tells whether `other` yields to this one when both serve. The older lineage ranks higher. Within a lineage the side that kept its
+    /// majority does, then the one that had more survivors, then the later epoch.
+    #[must_use]
+    pub fn outranks(self, other: Self) -> bool {
+        self.rank() > other.rank()
+    }
+
+    pub(crate) const fn rank(self) -> (Reverse<u64>, Reverse<u64>, u64, u64, u64) {
+        let branch = self.branch();
+        (Reverse(self.lineage), Reverse(branch.depth()), branch.bits, self.epoch, self.draw)
     }
 
     /// Tells whether this names a formation at all.
@@ -55,6 +131,11 @@ impl FormationId {
     pub const fn follows(self, other: Self) -> bool {
         self.lineage == other.lineage && self.epoch > other.epoch
     }
+}
+
+/// A draw that names no branch.
+fn unmarked(draw: u64) -> u64 {
+    if draw & MARK == MARK { draw >> 1 } else { draw.max(1) }
 }
 
 impl fmt::Display for FormationId {
@@ -96,6 +177,30 @@ mod tests {
         for wrong in ["", "1.1.1", &FormationId::NONE.to_string(), &format!("{long}.x.{long}")] {
             assert!(wrong.parse::<FormationId>().is_err(), "{wrong}");
         }
+    }
+
+    #[test]
+    fn the_older_cluster_and_the_side_with_the_majority_rank_higher() {
+        let (old, young) = (FormationId::founded(1_000, u64::MAX), FormationId::founded(2_000, 1));
+        let (small, large) = (old.branch_off(1, u64::MAX), old.branch_off(4, 0));
+        let order = [
+            FormationId::first(7),
+            old.next(u64::MAX),
+            old,
+            large,
+            small.next(3),
+            small,
+            small.branch_off(200, 5),
+            young.next(1),
+            young,
+        ];
+        for (at, higher) in order.iter().enumerate() {
+            for lower in &order[at + 1..] {
+                assert!(higher.outranks(*lower) && !lower.outranks(*higher), "{higher} {lower}");
+            }
+        }
+        assert!(small.follows(old) && !small.succeeds(old));
+        assert!(small.next(3).succeeds(small) && old.next(u64::MAX).succeeds(old));
     }
 
     #[test]

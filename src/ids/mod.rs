@@ -11,6 +11,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use self::formation::Branch;
 pub use self::formation::FormationId;
 pub use self::placement::Placement;
 
