@@ -23,6 +23,8 @@ const ENDING: &str = "lock";
 const SIZE_MAX: u64 = 512;
 const FIRST_LINE: &str = "quorate 1";
 const DEAD_LINE: &str = "dead";
+/// Stands for the boot where the system names none.
+pub(super) const NO_BOOT: &str = "unknown";
 
 /// The locked file of one node.
 #[derive(Debug)]
@@ -87,6 +89,13 @@ impl LockFile {
         let told = File::open(path_of(&self.folder, node)).and_then(|file| read(&file));
         let is_so = told.is_ok_and(|told| told.is_of(&self.boot) && !told.is_durable);
         is_so && self.evidence(node) == Evidence::Alive
+    }
+
+    pub(super) fn was_of_other_boot(&self, node: NodeId) -> bool {
+        let told = File::open(path_of(&self.folder, node)).and_then(|file| read(&file));
+        let is_so =
+            told.is_ok_and(|it| it.boot.is_some() && !it.is_of(&self.boot) && !it.is_durable);
+        is_so && self.evidence(node) != Evidence::Alive
     }
 
     pub(super) fn claim(
@@ -281,10 +290,10 @@ pub(super) fn default_folder() -> Result<PathBuf, Error> {
 }
 
 /// Tells which boot of which machine this is, where the system tells it.
-fn boot() -> io::Result<String> {
+pub(super) fn boot() -> io::Result<String> {
     match fs::read_to_string("/proc/sys/kernel/random/boot_id") {
         Ok(id) => Ok(id.trim().to_owned()),
-        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok("unknown".to_owned()),
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(NO_BOOT.to_owned()),
         Err(error) => Err(error),
     }
 }

@@ -22,6 +22,7 @@ struct Process {
 #[derive(Debug, Default)]
 struct Inner {
     processes: BTreeMap<NodeId, Process>,
+    boot: Option<u64>,
     /// How many holds were taken.
     starts: u64,
     /// By the formation that they are over.
@@ -41,6 +42,16 @@ pub(super) struct Held {
 }
 
 impl MemoryHost {
+    /// A host without any lock, in the boot of this number.
+    #[must_use]
+    pub fn booted(boot: u64) -> Self {
+        Self(Arc::new(Mutex::new(Inner { boot: Some(boot), ..Inner::default() })))
+    }
+
+    pub(super) fn boot(&self) -> Option<String> {
+        self.0.lock().boot.map(|boot| boot.to_string())
+    }
+
     pub(super) fn hold(&self, node: NodeId, is_durable: bool) -> Result<Held, Error> {
         let mut inner = self.0.lock();
         let before = inner.processes.get(&node).copied();

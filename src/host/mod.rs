@@ -84,6 +84,15 @@ impl Place {
         }
     }
 
+    /// Names this boot of the machine, where the system tells it.
+    pub(crate) fn boot(&self) -> Option<String> {
+        match self {
+            Self::Folder(_) => files::boot().ok().filter(|id| id != files::NO_BOOT),
+            Self::Nowhere => None,
+            Self::Memory(host) => host.boot(),
+        }
+    }
+
     /// Tells whether `node` has left a lock file before the machine was last started. Cost: opens one file.
     pub(crate) fn is_of_earlier_boot(&self, node: NodeId) -> bool {
         match self {
@@ -108,6 +117,12 @@ impl Host {
             Hold::Memory(held) => held.evidence(node),
             Hold::Nothing => Evidence::Unknown,
         }
+    }
+
+    /// Tells whether `node` kept its data in memory and has left a lock file of another boot. That proves its end only if it ran on this
+    /// machine: the folder may be a copy, or be shared.
+    pub(crate) fn was_of_other_boot(&self, node: NodeId) -> bool {
+        matches!(&*self.0, Hold::File(file) if file.was_of_other_boot(node))
     }
 
     /// Makes the lock of a dead process of `node` prove nothing from now on, for all processes of this host: the node runs
