@@ -68,7 +68,7 @@ impl Drop for Place {
 
 /// The connections that peers hold, oldest first.
 #[derive(Debug, Default)]
-pub(super) struct Guests(Mutex<BTreeMap<NodeId, Vec<quinn::Connection>>>);
+pub(super) struct Guests(Mutex<BTreeMap<NodeId, (Remote, Vec<quinn::Connection>)>>);
 
 /// A connection's entry in [`Guests`]; taken out when dropped.
 struct Registration {
@@ -81,10 +81,11 @@ impl Guests {
     /// Adds a connection and closes the oldest of the same node when it has too many.
     fn add(
         self: &Arc<Self>,
-        id: NodeId,
+        remote: &Remote,
         connection: &quinn::Connection,
         config: &Config,
     ) -> Result<Registration, String> {
+        let id = remote.id;
         let mut guests = self.0.lock();
         if guests.len() >= config.nodes_max && !guests.contains_key(&id) {
             return Err(format!(
@@ -93,7 +94,8 @@ impl Guests {
                 config.nodes_max
             ));
         }
-        let own = guests.entry(id).or_default();
+        let (known, own) = guests.entry(id).or_insert_with(|| (remote.clone(), Vec::new()));
+        known.clone_from(remote);
         own.push(connection.clone());
         let surplus = own.len().saturating_sub(config.connections_per_node_max.max(1));
         own.drain(..surplus).for_each(|oldest| oldest.close(SUPERSEDED, b""));
@@ -103,13 +105,22 @@ impl Guests {
     /// How many connections there are that have not ended.
     pub(super) fn count(&self) -> usize {
         let guests = self.0.lock();
-        guests.values().flatten().filter(|guest| guest.close_reason().is_none()).count()
+        guests.values().flat_map(|(_, all)| all).filter(|it| it.close_reason().is_none()).count()
+    }
+
+    /// Who holds a connection, and from where the latest one comes.
+    pub(super) fn callers(&self) -> Vec<(Remote, SocketAddr)> {
+        let from = |(remote, all): &(Remote, Vec<quinn::Connection>)| {
+            let open = all.last().filter(|it| it.close_reason().is_none())?;
+            Some((remote.clone(), open.remote_address()))
+        };
+        self.0.lock().values().filter_map(from).collect()
     }
 
     /// Ends the connections of everybody; tells how many there were.
     pub(super) fn end_all(&self) -> usize {
         let guests = self.0.lock();
-        let all = guests.values().flatten();
+        let all = guests.values().flat_map(|(_, all)| all);
         all.map(|connection| connection.close(STOOD_STILL, b"")).count()
     }
 }
@@ -117,7 +128,7 @@ impl Guests {
 impl Drop for Registration {
     fn drop(&mut self) {
         let mut guests = self.guests.0.lock();
-        if let Some(own) = guests.get_mut(&self.id) {
+        if let Some((_, own)) = guests.get_mut(&self.id) {
             own.retain(|held| held.stable_id() != self.connection.stable_id());
             if own.is_empty() {
                 guests.remove(&self.id);
@@ -127,9 +138,13 @@ impl Drop for Registration {
 }
 
 /// Takes in connections until the endpoint is closed.
-pub(super) async fn run(shared: Arc<Shared>, inbox: mpsc::Sender<Inbound>) {
+pub(super) async fn run(
+    shared: Arc<Shared>,
+    endpoint: quinn::Endpoint,
+    inbox: mpsc::Sender<Inbound>,
+) {
     let gate = Arc::new(HandshakeGate::default());
-    while let Some(incoming) = shared.endpoint.accept().await {
+    while let Some(incoming) = endpoint.accept().await {
         if !incoming.remote_address_validated() {
             if let Err(error) = incoming.retry() {
                 error.into_incoming().ignore();
@@ -226,7 +241,7 @@ async fn receive_hello(
     let hello = receiver.receive().await?.ok_or(Error::Malformed { what: "hello" })?;
     let terms = shared.terms.borrow().clone();
     let (remote, version) = hello::judge(&shared.identity, &terms, &hello).map_err(refused)?;
-    let registration = shared.guests.add(remote.id, connection, &shared.config).map_err(refused)?;
+    let registration = shared.guests.add(&remote, connection, &shared.config).map_err(refused)?;
     sender.send(hello::welcome(&shared.identity, &terms, shared.advertised, version)).await?;
     sender.finish();
     Ok((registration, remote, version))

@@ -96,6 +96,12 @@ impl Secret {
         Self::from_bytes(&bytes.ok_or_else(wrong)?)
     }
 
+    /// Gives eight hexadecimal digits that tell secrets apart and reveal nothing of them.
+    pub(crate) fn tag(&self) -> String {
+        let [a, b, c, d, ..] = super::tls::derive(&self.0, "quorate tag v1", b"");
+        format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
+    }
+
     /// Reads the text form from a file.
     ///
     /// # Errors

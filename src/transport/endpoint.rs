@@ -6,6 +6,7 @@
 use std::fmt;
 use std::net::{SocketAddr, UdpSocket};
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytesize::ByteSize;
 use quinn::crypto::rustls::{QuicClientConfig, QuicServerConfig};
@@ -23,6 +24,10 @@ use crate::time::{Moment, on_own_clock};
 
 /// The largest packet between processes of one machine. quinn sends ten in one system call, which takes less than 64 KiB.
 const LOOPBACK_PACKET_MAX: u16 = 6_400;
+
+/// The round trip that a dial assumes. It repeats its first packet after 0.3, 0.9 and 2.1 s, so that a node which has just started hears
+/// of those who call on it before it founds a cluster.
+const FIRST_ROUND_TRIP: Duration = Duration::from_millis(100);
 
 /// Where datagrams come from and go to.
 pub enum Socket {
@@ -172,6 +177,7 @@ fn transport_config(config: &Config) -> Result<TransportConfig, Error> {
     let buffer = usize::try_from(config.datagram_buffer.as_u64()).unwrap_or(usize::MAX);
     let mut transport = TransportConfig::default();
     transport
+        .initial_rtt(FIRST_ROUND_TRIP)
         .max_idle_timeout(Some(idle))
         .keep_alive_interval(Some(config.keep_alive))
         .max_concurrent_bidi_streams(VarInt::from_u32(config.streams_max))

@@ -12,6 +12,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
@@ -41,7 +42,23 @@ pub(super) struct Link {
     pub(super) datagram_room: usize,
 }
 
+/// What a dial has found at an address.
+#[derive(Clone, Debug)]
+pub(crate) struct Reached {
+    pub(crate) remote: Remote,
+    pub(crate) terms: Terms,
+    pub(crate) round_trip: Duration,
+    /// The largest packet that is known to arrive, in bytes.
+    pub(crate) packet_max: u16,
+}
+
 impl Link {
+    pub(super) fn reached(&self) -> Reached {
+        let (round_trip, packet_max) =
+            (self.connection.min_rtt(), self.connection.stats().path.current_mtu);
+        Reached { remote: self.remote.clone(), terms: self.terms.clone(), round_trip, packet_max }
+    }
+
     fn is_up(&self) -> bool {
         self.connection.close_reason().is_none()
     }

@@ -32,6 +32,7 @@ mod peer;
 #[cfg(feature = "redis")]
 pub(crate) mod provider;
 mod renewal;
+mod second;
 #[cfg(target_os = "linux")]
 mod socket;
 mod standstill;
@@ -59,10 +60,12 @@ pub use self::fate::Link;
 pub use self::frame::{FrameReceiver, FrameSender};
 pub(crate) use self::hello::TERMS_SINCE;
 pub use self::lanes::Lanes;
+pub(crate) use self::links::Reached;
 pub use self::memory::{MemoryNetwork, Trace};
 pub use self::peer::{Class, Identity, Peer, Purpose, Remote};
 use self::stream::Opening;
 pub(crate) use self::terms::Terms;
+use crate::ids::NodeId;
 use crate::time::{Clock, Timestamp};
 
 /// How many incoming streams may wait for [`Incoming::accept`]; beyond it, their peers wait.
@@ -135,6 +138,7 @@ struct Handle(Arc<Shared>);
 
 impl Drop for Handle {
     fn drop(&mut self) {
+        self.0.second.close("stopped");
         self.0.endpoint.close(close::GOODBYE, b"stopped");
     }
 }
@@ -156,6 +160,7 @@ struct Shared {
     mail: datagrams::Mail,
     notices: notice::Notices,
     proof: renewal::Proof,
+    second: second::Second,
 }
 
 impl Transport {
@@ -179,7 +184,9 @@ impl Transport {
         let local = endpoint
             .local_addr()
             .map_err(|e| Error::fatal_io("the cluster socket has no address", e))?;
+        let (inbox_tx, inbox) = mpsc::channel(INCOMING_MAX);
         let shared = Arc::new(Shared {
+            second: second::Second::new(&inbox_tx),
             config,
             terms: watch::Sender::new(Terms::fixed(identity.settings.clone())),
             identity,
@@ -194,8 +201,7 @@ impl Transport {
             notices: notice::Notices::default(),
             proof: renewal::Proof::new(credentials, handshakes, ends, read),
         });
-        let (inbox_tx, inbox) = mpsc::channel(INCOMING_MAX);
-        tokio::spawn(accept::run(Arc::clone(&shared), inbox_tx));
+        tokio::spawn(accept::run(Arc::clone(&shared), shared.endpoint.clone(), inbox_tx));
         let idle_timeout = shared.config.idle_timeout;
         tokio::spawn(standstill::watch(Arc::downgrade(&shared), idle_timeout));
         if shared.proof.can_change() {
@@ -264,6 +270,31 @@ impl Transport {
         purpose: Purpose,
     ) -> Result<(FrameSender, FrameReceiver, Remote), Error> {
         self.0.0.open(peer, Opening { purpose, is_calls: false }).await
+    }
+
+    /// Dials whoever is at `address`, unless there is a link. Gives none if that is this node itself.
+    pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Option<Reached>, Error> {
+        if address == self.advertised() || self.0.0.second.address() == Some(address) {
+            return Ok(None);
+        }
+        match links::link(&self.0.0, &Peer { id: None, address }).await {
+            Ok(link) => Ok(Some(link.reached())),
+            Err(Error::Refused { reason, .. }) if reason == hello::ITSELF => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The nodes that have a connection to this one, each with the address that its packets come from.
+    pub(crate) fn callers(&self) -> Vec<(Remote, SocketAddr)> {
+        self.0.0.guests.callers()
+    }
+
+    /// The nodes to which a link is up, each with its shortest round trip ever and its smoothed one.
+    pub(crate) fn round_trips(&self) -> Vec<(NodeId, Duration, Duration)> {
+        let of = |link: &Arc<links::Link>| {
+            (link.remote.id, link.connection.min_rtt(), link.connection.rtt())
+        };
+        self.0.0.links.up().iter().map(of).collect()
     }
 
     /// Gives the version of the node-to-node protocol that is spoken with `peer`, if there is a link to it.
@@ -336,7 +367,8 @@ impl Transport {
 
     /// Says goodbye to everybody, so that they see it at once and not by a timeout, and ends all links.
     pub async fn close(&self, reason: &str) {
-        let Shared { endpoint, links, guests, .. } = &*self.0.0;
+        let Shared { endpoint, links, guests, second, .. } = &*self.0.0;
+        second.close(reason);
         // Dials to nobody and the remains of earlier links would be waited for, too: for three probe timeouts of a second.
         let others = endpoint.open_connections().saturating_sub(links.up().len() + guests.count());
         endpoint.close(close::GOODBYE, close::shortened(reason));
