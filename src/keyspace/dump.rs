@@ -214,10 +214,20 @@ impl Snapshot {
     /// Encodes all keys as an RDB file, piece by piece, which Redis loads. What is bound to a process is in it like
     /// everything else.
     pub fn redis_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
+        self.redis_file_of(&|_, _| true)
+    }
+
+    /// The same with only some keys, each asked for by its database and its name.
+    pub(crate) fn redis_file_of<'a>(
+        &'a self,
+        is_meant: &'a (dyn Fn(u8, &[u8]) -> bool + Sync),
+    ) -> impl Iterator<Item = Bytes> + use<'a> {
         let clocks = self.clocks();
         let keys = (0_u8..).zip(&self.databases).flat_map(move |(number, (_, shards, _))| {
             let records = shards.iter().flat_map(|shard| shard.iter());
-            let mut records = records.filter(move |(_, record)| record.is_live(clocks)).peekable();
+            let mut records = records
+                .filter(move |(key, it)| it.is_live(clocks) && is_meant(number, key))
+                .peekable();
             let mut begin = Vec::new();
             if records.peek().is_some() {
                 FileWriter::put_database(&mut begin, number);

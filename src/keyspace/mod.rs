@@ -43,6 +43,7 @@ mod key;
 mod lag;
 mod lcs;
 mod list;
+pub(crate) mod merge;
 mod messages;
 mod notifications;
 mod quota;
