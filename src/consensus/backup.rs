@@ -15,10 +15,9 @@ use crate::codec;
 use crate::command::{self, Action, Entry, Level};
 use crate::consensus::Consensus;
 use crate::consensus::error::Error;
-use crate::consensus::replica::raft::SnapshotMeta;
+use crate::consensus::replica::raft::{SnapshotMeta, foreign_id};
 use crate::consensus::replica::recorder::{Reach, Recorder};
-use crate::consensus::survival::inherit::foreign_id;
-use crate::consensus::survival::rebase::Basis;
+use crate::consensus::survival::formation;
 use crate::ids::{FormationId, NodeId};
 use crate::keyspace::{self, Keyspace, Limits, Restore, Snapshot};
 use crate::rdb::{self, FileReader, LeftOut};
@@ -108,6 +107,18 @@ impl Backup {
         }
         let keyspace = restore.finish().map_err(content)?;
         Ok(Self { index: meta.last_log_id.map_or(0, |id| id.index()), keyspace })
+    }
+
+    /// Gives the index of a backup, and reads nothing else of it.
+    pub(crate) fn index_of(path: &Path) -> Option<u64> {
+        let head = BackupFile::open(path).ok()?.next()?.ok()?;
+        Some(codec::decode::<SnapshotMeta>(&head).ok()?.last_log_id?.index())
+    }
+
+    /// Ends all sessions, with what is bound to them.
+    pub(crate) fn without_sessions(mut self) -> Self {
+        self.keyspace.end_all_sessions();
+        self
     }
 
     /// Applies an entry that came after it.
@@ -278,16 +289,7 @@ impl Consensus {
             let what = "a backup is restored into a new cluster only, and this node's data folder holds one";
             return Err(Error::Fatal(what.to_owned()));
         }
-        let Backup { index, keyspace } = backup;
-        // No log has opened a session before index 2: this is the file of a Redis.
-        if index <= 1 {
-            shared.features.found();
-        }
-        let formation = FormationId::first(shared.draw());
-        shared.rebase(Basis::given(shared.node, index, keyspace), formation).await?;
-        shared.tell_terms();
-        tracing::info!(%formation, index, "formed a cluster with the state of a backup");
-        Ok(())
+        formation::begin_with(shared, shared.new_formation(), backup.into_parts()).await
     }
 }
 

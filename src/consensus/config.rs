@@ -45,10 +45,32 @@ impl Timing {
         }
     }
 
+    /// The same times, or longer ones where the voters are `round_trip` apart. The engine waits for an answer for one heartbeat only.
+    pub(crate) fn over(self, round_trip: Duration) -> Self {
+        let heartbeat = heartbeat_over(round_trip);
+        if heartbeat <= self.heartbeat {
+            return self;
+        }
+        let election_min = self.election_min.max(heartbeat * 2);
+        let election_max = election_min + (self.election_max - self.election_min).max(heartbeat);
+        let session_timeout = self.session_timeout.max(election_max * 2);
+        Self { heartbeat, election_min, election_max, session_timeout }
+    }
+
     /// Tells whether an engine that was started with these times has those of `other`.
     pub(crate) fn is_for_engine(&self, other: &Self) -> bool {
         *other == Self { session_timeout: other.session_timeout, ..*self }
     }
+}
+
+/// The shortest heartbeat that works over a round trip. It has few values, because each change starts the engine again.
+pub(super) fn heartbeat_over(round_trip: Duration) -> Duration {
+    const MILLIS: [u64; 6] = [100, 150, 200, 300, 450, 700];
+    if round_trip <= Duration::from_millis(35) {
+        return Duration::ZERO;
+    }
+    let mut steps = MILLIS.into_iter().map(Duration::from_millis);
+    steps.find(|step| *step >= round_trip * 4 / 3).unwrap_or(Duration::from_secs(1))
 }
 
 /// The shared settings that these parts stand for.
@@ -79,6 +101,14 @@ impl Voting {
     pub(crate) fn of(settings: &Settings) -> Self {
         let replace_after = settings.duration(Setting::VoterReplaceAfter);
         Self { target: settings.count(Setting::VotersTarget), replace_after }
+    }
+
+    /// How long a voter may be silent where a spare node lives: a second more than a session, unless the operator has chosen a time.
+    pub(crate) fn replace_by_spare_after(&self, timing: &Timing) -> Duration {
+        if self.replace_after != Self::default().replace_after {
+            return self.replace_after;
+        }
+        self.replace_after.min(timing.session_timeout + Duration::from_secs(1))
     }
 }
 

@@ -16,6 +16,7 @@ mod backup;
 mod config;
 mod error;
 mod features;
+mod fleet;
 mod observers;
 mod replica;
 mod requests;
@@ -43,6 +44,7 @@ use tokio::time::Instant;
 pub use self::backup::{Backup, BackupError};
 pub use self::config::{Config, Timing, Voting};
 pub use self::error::Error;
+pub(crate) use self::fleet::probe;
 pub use self::observers::lag::Lag;
 use self::observers::shared::Observers;
 pub(crate) use self::replica::budget::Budget;
@@ -50,10 +52,11 @@ use self::replica::cluster_time::ClusterTime;
 use self::replica::engine::Engines;
 use self::replica::lease::Lease;
 use self::replica::links::Links;
+pub(crate) use self::replica::peers::{Traits, settled};
 pub(crate) use self::replica::recorder::{Inherited, Reach, Recorder};
 use self::replica::restart::{PROMISE_MAX, VoteGate};
 use self::replica::settings::Followed;
-pub(crate) use self::replica::settings::{Own, as_compared};
+pub(crate) use self::replica::settings::{Conduct, Own, as_compared};
 use self::replica::shared::Replica;
 use self::replica::state::State;
 pub use self::replica::state::{SessionPeer, SessionPeers};
@@ -81,10 +84,10 @@ pub use self::session::receipts::Receipt;
 pub(crate) use self::session::receipts::Receipts;
 pub use self::status::{Role, Status};
 pub use self::survival::formation::{Candidate, Expect};
-use self::survival::other_formations::{self, OtherFormations};
 pub use self::survival::reform::{Recovered, Refusal};
 use self::survival::shared::Survival;
-use self::survival::{formation, reform};
+pub(crate) use self::survival::split::Brought;
+use self::survival::{formation, reform, split};
 use self::tasks::Inboxes;
 use self::voters::leave;
 pub use self::voters::memory::LastDecision;
@@ -133,7 +136,6 @@ pub struct Parts {
 #[derive(Clone)]
 pub struct Consensus {
     shared: Arc<Survival>,
-    met: Arc<OtherFormations>,
     submissions: mpsc::Sender<Submission>,
     readings: mpsc::Sender<Reading>,
     /// End with the last clone, or when consensus is stopped.
@@ -159,6 +161,7 @@ impl Own {
             supported: Level::NEWEST,
             allowed: Level::NEWEST,
             wait: LEVEL_WAIT,
+            conduct: Conduct::default(),
         }
     }
 }
@@ -247,8 +250,7 @@ impl Consensus {
         let tasks = tasks::start(&shared, &submissions, inboxes, &ended);
         let tasks = Arc::new(Mutex::new(tasks));
         let notices = Arc::new(Mutex::new(Some(notices)));
-        let met = Arc::default();
-        Ok(Self { shared, met, submissions, readings, tasks, ended, notices })
+        Ok(Self { shared, submissions, readings, tasks, ended, notices })
     }
 
     /// Serves a stream that a peer has opened for consensus, until it ends.
@@ -271,14 +273,15 @@ impl Consensus {
 
     /// Takes one step towards being in a cluster: joins the one that `others` are in, or forms one when the
     /// nodes that `expect` names wait for it. To be called every few hundred milliseconds; a member only
-    /// looks whether its cluster was formed anew without it.
+    /// looks whether there is another cluster that it has to go to.
     pub async fn step_towards_cluster(&self, others: &[Candidate], expect: Option<Expect>) {
         let own = self.shared.links.formation();
         let arriving = others.iter().filter(|other| other.formation.is_none_or(|its| its == own));
         let is_wanted = self.level() < self.shared.own.supported;
         let arriving = arriving.filter(|_| is_wanted).map(|it| (it.node, it.placement.clone()));
         self.shared.features.set_arriving(arriving.collect());
-        other_formations::meet(&self.shared, &self.met, others).await;
+        others.clone_into(&mut self.shared.living.lock());
+        split::meet(&self.shared, others).await;
         formation::step(&self.shared, others, expect).await;
     }
 

@@ -18,7 +18,7 @@ use crate::consensus::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, S
 use crate::consensus::requests::features::review;
 use crate::consensus::requests::{propose, read_index, showing};
 use crate::consensus::survival::shared::Survival;
-use crate::consensus::survival::{deaths, reform, survey};
+use crate::consensus::survival::{deaths, reform, split, survey};
 use crate::consensus::voters::leave;
 use crate::ids::FormationId;
 use crate::transport::{Class, Inbound, serve_calls};
@@ -48,6 +48,7 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
     let class = inbound.purpose.class;
     let served = async {
         match class {
+            Class::Append | Class::Snapshot if !takes_raft(&shared) => Ok(()),
             Class::Append => serve_append(&shared, inbound).await,
             Class::Snapshot => serve_snapshot(&shared, inbound).await,
             Class::Forward => propose::serve(&shared, inbound).await,
@@ -68,6 +69,12 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
     }
 }
 
+/// Tells whether this node answers a leader or a candidate. One that must not vote never catches up as a learner, so no leader gives it
+/// a vote.
+fn takes_raft(shared: &Survival) -> bool {
+    shared.state.awaited_snapshot().is_none() && (shared.own.conduct.may_vote || shared.votes())
+}
+
 async fn answer_bytes(
     shared: &Arc<Survival>,
     formation: FormationId,
@@ -86,6 +93,7 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
             shared.first_promise.promise_with(shared, initiator, formation, *settings)
         }
         Call::Describe { support } => shared.describe(support),
+        Call::Probe { about, call_back } => shared.report(&about, call_back).await,
         Call::Withdraw { formation } => shared.first_promise.withdraw(shared, formation),
         Call::Reformed { formation, node, placement } => {
             reform::reformed(shared, formation, node, placement)
@@ -97,6 +105,12 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
             answer_raft(shared, call).await
         }
         Call::Dead { session, is_durable } => deaths::take(shared, session, is_durable).await,
+        Call::Return { node } => split::let_return(shared, node).await,
+        Call::Succeed { next, beyond } => {
+            // It must not end half done with the caller's stream.
+            let done = tokio::spawn(reform::succeed(Arc::clone(shared), next, beyond)).await;
+            done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
+        }
         Call::Survey => survey::survey(shared, None).await,
         Call::Yield { to, next } => survey::survey(shared, Some((to, next))).await,
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
@@ -117,6 +131,9 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
 async fn answer_raft(shared: &Survival, call: Call) -> Answer {
     if shared.yield_promise.is_bound() {
         return Answer::Refused { reason: "promised to follow another formation".to_owned() };
+    }
+    if !takes_raft(shared) {
+        return Answer::Refused { reason: "takes no part in Raft now".to_owned() };
     }
     let refused = |error: &dyn std::error::Error| Answer::Refused { reason: error.to_string() };
     match call {
@@ -169,6 +186,9 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
         | Call::Describe { .. }
         | Call::Raise { .. }
         | Call::Found { .. }
+        | Call::Probe { .. }
+        | Call::Return { .. }
+        | Call::Succeed { .. }
         | Call::Ready { .. } => Answer::Refused { reason: "not a message of Raft".to_owned() },
     }
 }

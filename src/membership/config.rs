@@ -25,8 +25,8 @@ pub struct Config {
     /// message longer, above some 500 too long. Lowered: below a minute, a node behind a cut may be forgotten.
     #[serde(with = "crate::time::duration_text")]
     pub dead_grace: Duration,
-    /// How often the host names among the seeds are resolved anew. Default 30 s, and every 2 s while no other node is
-    /// known. Raised: fewer queries. Lowered: nodes behind a changed name are found sooner.
+    /// How often the host names among the seeds are resolved anew. Default 5 s, and every second while the node is in no
+    /// cluster. Raised: fewer queries. Lowered: nodes behind a changed name are found sooner.
     #[serde(with = "crate::time::duration_text")]
     pub resolve_interval: Duration,
 }
@@ -37,7 +37,7 @@ impl Default for Config {
             gossip_interval: Duration::from_millis(200),
             phi_threshold: 16.0,
             dead_grace: Duration::from_secs(600),
-            resolve_interval: Duration::from_secs(30),
+            resolve_interval: Duration::from_secs(5),
         }
     }
 }

@@ -28,7 +28,10 @@ pub use self::error::Error;
 pub use self::facts::{Facts, Member, State, UnknownState, View};
 pub use self::gossip::Wire;
 use self::gossip::{Gossip, Inbox};
+#[doc(hidden)]
+pub use self::seeds::Resolver;
 use self::seeds::Seeds;
+pub(crate) use self::seeds::resolve;
 use crate::ids::{FormationId, Label, NodeId};
 
 /// The most bytes of a fact's name.
@@ -151,7 +154,14 @@ impl Membership {
         Ok(())
     }
 
-    async fn put(&self, key: &str, value: &str) {
+    /// Gossips once with whoever is at `address`.
+    pub(crate) fn contact(&self, address: SocketAddr) {
+        // An engine that has stopped is reported where it stops.
+        let _stopped = self.engine.0.gossip(address);
+    }
+
+    /// Tells a fact of this program's own, which is known to be small.
+    pub(crate) async fn put(&self, key: &str, value: &str) {
         let engine = self.engine.0.chitchat();
         engine.lock().await.self_node_state().set(key, value);
         self.look.notify_one();

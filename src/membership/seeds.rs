@@ -4,7 +4,9 @@
 //! asks the system to resolve anything.
 
 use std::collections::BTreeSet;
+use std::fmt;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::net::lookup_host;
@@ -14,6 +16,46 @@ use super::Error;
 
 /// How long one name may take to resolve.
 const LOOKUP_MAX: Duration = Duration::from_secs(5);
+/// How many addresses of one name are used.
+const ADDRESSES_MAX: usize = 1024;
+
+/// Stands for the system's resolver in a simulation: gives the addresses behind `host:port`.
+#[derive(Clone)]
+pub struct Resolver(Arc<Lookup>);
+
+type Lookup = dyn Fn(&str) -> Vec<SocketAddr> + Send + Sync;
+
+impl Resolver {
+    /// Takes the function that answers.
+    pub fn new(lookup: impl Fn(&str) -> Vec<SocketAddr> + Send + Sync + 'static) -> Self {
+        Self(Arc::new(lookup))
+    }
+}
+
+impl fmt::Debug for Resolver {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Resolver")
+    }
+}
+
+impl PartialEq for Resolver {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.0, &other.0)
+    }
+}
+
+/// Gives the addresses of one seed, or says why it has none.
+pub(crate) async fn resolve(seed: &str, by: Option<&Resolver>) -> Result<Vec<SocketAddr>, String> {
+    let found = match (seed.parse(), by) {
+        (Ok(address), _) => vec![address],
+        (Err(_), Some(resolver)) => resolver.0(seed),
+        (Err(_), None) => match timeout(LOOKUP_MAX, lookup_host(seed)).await {
+            Ok(found) => found.map_err(|error| error.to_string())?.take(ADDRESSES_MAX).collect(),
+            Err(_) => return Err(format!("no answer within {} s", LOOKUP_MAX.as_secs())),
+        },
+    };
+    if found.is_empty() { Err("the name has no address".to_owned()) } else { Ok(found) }
+}
 
 /// The seeds of a node, sorted by kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,10 +90,9 @@ impl Seeds {
     pub(super) async fn resolve(&self) -> BTreeSet<SocketAddr> {
         let mut found = BTreeSet::new();
         for name in &self.names {
-            match timeout(LOOKUP_MAX, lookup_host(name)).await {
-                Ok(Ok(addresses)) => found.extend(addresses),
-                Ok(Err(error)) => tracing::warn!(seed = %name, "cannot resolve this seed: {error}"),
-                Err(_) => tracing::warn!(seed = %name, "no answer for this seed's name"),
+            match resolve(name, None).await {
+                Ok(addresses) => found.extend(addresses),
+                Err(why) => tracing::warn!(seed = %name, "cannot resolve this seed: {why}"),
             }
         }
         found

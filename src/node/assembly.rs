@@ -13,6 +13,8 @@
 //!   (accept loop) └── others ──► consensus ───┘ sessions
 //! ```
 
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::sync::atomic::AtomicU16;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -25,6 +27,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::bind::Patterns;
+use super::fleet::{Fleet, Machine, Way, first_facts};
 use super::lifecycle::Phase;
 use super::meter::Meter;
 use super::overview::History;
@@ -62,28 +65,32 @@ pub struct Parts {
 }
 
 impl Node {
-    /// Starts a node on this machine. It forms a cluster alone at once, joins through its seeds, or waits for
-    /// `cluster.bootstrap_expect` nodes; see [`Node::ready`].
+    /// Starts a node on this machine. It founds a cluster, joins one through its seeds, or waits for `cluster.bootstrap_expect` nodes;
+    /// see [`Node::ready`]. It does not read `QUORATE_URL`; [`rendezvous::start`](crate::rendezvous::start) does.
     ///
     /// # Errors
     /// When the configuration, a file it names, the data folder or the cluster port cannot be used.
     pub fn start(config: Config) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::start_here(config))
+        Box::pin(Self::start_here(config, None))
     }
 
-    async fn start_here(mut config: Config) -> Result<Self, StartError> {
+    /// Starts a node; in a fleet on a socket that is bound already, beside the other processes of its machine.
+    pub(crate) async fn start_here(
+        mut config: Config,
+        given: Option<(Socket, Arc<dyn Machine>)>,
+    ) -> Result<Self, StartError> {
         config.check()?;
         config.node.host = config.node.host.or_else(machine_name);
         let open = || config.node.data_dir.as_deref().map(RealDisk::open).transpose();
         let disk = patiently(storage::Error::is_in_use, open).await?;
         let disk = disk.map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
-        let socket = Socket::bind(config.node.listen)?;
-        let mut rng_seed = [0; 32];
-        let filled = rand::rngs::SysRng.try_fill_bytes(&mut rng_seed);
-        filled.map_err(|error| StartError::Random(error.to_string()))?;
+        let (socket, machine) = given.unzip();
+        let socket = socket.map_or_else(|| Socket::bind(config.node.listen), Ok)?;
+        let rng_seed = random()?;
         let locks = locks(&config);
         let clock = Clock::system();
-        Self::assemble(config, Parts { socket, clock, rng_seed, locks, disk, witness: None }).await
+        let parts = Parts { socket, clock, rng_seed, locks, disk, witness: None };
+        Box::pin(Self::put_together(config, parts, machine)).await
     }
 
     /// Starts a node on the given parts.
@@ -91,10 +98,14 @@ impl Node {
     /// # Errors
     /// As [`Node::start`].
     pub fn assemble(config: Config, parts: Parts) -> BoxFuture<'static, Result<Self, StartError>> {
-        Box::pin(Self::put_together(config, parts))
+        Box::pin(Self::put_together(config, parts, None))
     }
 
-    async fn put_together(config: Config, parts: Parts) -> Result<Self, StartError> {
+    async fn put_together(
+        config: Config,
+        parts: Parts,
+        machine: Option<Arc<dyn Machine>>,
+    ) -> Result<Self, StartError> {
         let Parts { socket, clock, rng_seed, locks, disk, witness } = parts;
         let mut rng = StdRng::from_seed(rng_seed);
         let wall = clock.clone();
@@ -111,15 +122,17 @@ impl Node {
         let name = config.node.name.as_ref().map_or_else(|| id.to_string(), ToString::to_string);
         let credentials = config.credentials(draw())?;
         let identity = identity(&config, id, &name);
-        let brought = features::own(&config, matches!(socket, Socket::Simulated(_)));
+        let is_simulated = matches!(socket, Socket::Simulated(_));
+        let brought = features::own(&config, is_simulated);
+        let (fleet, others) = fleet(&config, &locks, machine, (is_durable, is_simulated));
         let parts = crate::transport::Parts { socket, rng_seed: draw() };
         let (transport, incoming) =
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
         transport.set_terms(brought.terms(Level::V0_2, &brought.configured, false));
-        let (placement, facts) = introduce(&config, &name, &transport);
+        let (placement, facts) = introduce(&config, &name, &transport, others);
         let (cluster, address) = (config.cluster.id.clone(), transport.advertised());
         let own = Own { cluster, node: id, generation, address };
-        let (seeds, wire) = (config.node.seeds.clone(), gossip::wire(&transport));
+        let (seeds, wire) = (addresses(&config.node.seeds), gossip::wire(&transport));
         let membership =
             Membership::start(config.membership.clone(), own, wire, seeds, facts).await?;
         let parts = consensus::Parts {
@@ -149,6 +162,7 @@ impl Node {
             membership,
             consensus,
             pubsub,
+            fleet,
             events: events::channel(),
             meter: Meter::default(),
             started: wall.now(),
@@ -162,6 +176,35 @@ impl Node {
     }
 }
 
+/// Draws 32 bytes that nobody can guess.
+pub(crate) fn random() -> Result<[u8; 32], StartError> {
+    let mut bytes = [0; 32];
+    let filled = rand::rngs::SysRng.try_fill_bytes(&mut bytes);
+    filled.map(|()| bytes).map_err(|error| StartError::Random(error.to_string()))
+}
+
+/// The seeds that are no names. `fleet` resolves the others.
+fn addresses(seeds: &[String]) -> Vec<String> {
+    seeds.iter().filter(|seed| seed.parse::<SocketAddr>().is_ok()).cloned().collect()
+}
+
+/// The node's part in a fleet, and the facts that it tells of that.
+fn fleet(
+    config: &Config,
+    locks: &Place,
+    machine: Option<Arc<dyn Machine>>,
+    (is_durable, is_simulated): (bool, bool),
+) -> (Fleet, BTreeMap<String, String>) {
+    let founds =
+        (Way::of(config) == Way::Any).then(|| machine.as_ref().map_or(0, |it| it.stored()));
+    let facts = first_facts(config, is_durable, locks.boot(), founds);
+    let folder = match locks {
+        Place::Folder(folder) => Some(folder.clone()),
+        Place::Memory(_) | Place::Nowhere => (!is_simulated).then(std::env::temp_dir),
+    };
+    (Fleet::new(machine, folder), facts)
+}
+
 fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
     let (cluster, settings) = (config.cluster.id.clone(), config.cluster.settings());
     Identity { cluster, node, name: name.to_owned(), advertise: config.node.advertise, settings }
@@ -169,6 +212,9 @@ fn identity(config: &Config, node: NodeId, name: &str) -> Identity {
 
 /// Starts the tasks of a node.
 fn begin(node: &Node, incoming: Incoming, backup: Option<Backup>) {
+    if let Some(machine) = &node.0.fleet.machine {
+        machine.attach(node);
+    }
     let accepting = tokio::spawn(accept(node.clone(), incoming));
     let living = tokio::spawn(lifecycle::run(node.clone(), backup));
     let telling = tokio::spawn(events::run(node.clone(), node.consensus().notices()));
@@ -256,12 +302,21 @@ async fn open_store(disk: Option<Arc<dyn Disk>>, fresh: NodeId) -> Result<Store,
 }
 
 /// What the node tells of itself to the log, and to gossip.
-fn introduce(config: &Config, name: &str, transport: &Transport) -> (Placement, Facts) {
+fn introduce(
+    config: &Config,
+    name: &str,
+    transport: &Transport,
+    others: BTreeMap<String, String>,
+) -> (Placement, Facts) {
     let address = transport.advertised();
     let (host, zone) = (config.node.host.clone().unwrap_or_default(), config.node.zone.clone());
     let state = lifecycle::first_state(config);
-    let facts =
-        Facts { host: host.clone(), zone: zone.clone(), ..Facts::new(name, address, state) };
+    let facts = Facts {
+        host: host.clone(),
+        zone: zone.clone(),
+        others,
+        ..Facts::new(name, address, state)
+    };
     (Placement { host, zone, ..Placement::new(name, address) }, facts)
 }
 

@@ -3,12 +3,12 @@
 //! Owns what this node's configuration brings to them. `consensus` keeps them. Invariant: [`Node::config`] stays as it was given;
 //! [`Node::settings`] has the values in effect.
 
-use super::config::FRAME_MARGIN;
+use super::config::{FRAME_MARGIN, LostMajority};
 use super::{Config, Node, system};
 use crate::command::Level;
 use crate::command::cluster::Capacity;
 use crate::command::settings::{Setting, Settings};
-use crate::consensus::Own;
+use crate::consensus::{Conduct, Own};
 
 impl Node {
     /// Gives the shared settings that this node follows. They are the cluster's, and may differ from [`Node::config`].
@@ -47,5 +47,12 @@ pub(super) fn own(config: &Config, is_simulated: bool) -> Own {
         supported: cluster.supported_level(),
         allowed: cluster.feature_level_max.map_or(Level::NEWEST, Level::new),
         wait: cluster.feature_level_wait,
+        conduct: Conduct {
+            may_vote: config.node.vote,
+            is_fleet: cluster.bootstrap_expect == 0,
+            grows_to_five: cluster.bootstrap_expect == 0 && cluster.voters_max == 5,
+            continue_after: (cluster.lost_majority == LostMajority::Continue)
+                .then_some(cluster.lost_majority_after),
+        },
     }
 }

@@ -4,19 +4,15 @@
 //! whose session is older reach it, so that a subscription made here misses nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use futures_util::future::{BoxFuture, join_all};
 use tokio::task::JoinHandle;
 
+use super::fleet::{self, Way};
 use super::{Config, Node};
-use crate::consensus::{Backup, Candidate, Expect, Recovered, Refusal, SessionPeer, SessionPeers};
-use crate::ids::{Placement, SessionId};
-use crate::membership::{Member, State};
-use crate::time::beat;
-
-/// How often a node that is in no cluster looks for one.
-const STEP: Duration = Duration::from_millis(100);
+use crate::consensus::{Backup, Recovered, Refusal, SessionPeer, SessionPeers};
+use crate::ids::SessionId;
+use crate::membership::State;
 
 type Task = JoinHandle<()>;
 
@@ -34,7 +30,7 @@ impl Node {
         *self.0.phase.borrow()
     }
 
-    fn enter(&self, phase: Phase) {
+    pub(super) fn enter(&self, phase: Phase) {
         self.0.phase.send_if_modified(|now| {
             let moves = *now < phase;
             if moves {
@@ -102,49 +98,23 @@ impl Node {
     pub fn recover(&self) -> BoxFuture<'_, Result<Recovered, Refusal>> {
         Box::pin(self.0.consensus.recover())
     }
-
-    /// The other nodes that gossip believes to be alive.
-    fn candidates(&self) -> Vec<Candidate> {
-        let view = self.0.membership.view();
-        let is_there = |member: &&Member| {
-            member.alive && member.id != self.0.id && member.facts.state != State::Leaving
-        };
-        let candidate = |member: &Member| Candidate {
-            node: member.id,
-            placement: Placement {
-                name: member.facts.name.clone(),
-                address: member.facts.address,
-                host: member.facts.host.clone(),
-                zone: member.facts.zone.clone(),
-            },
-            formation: member.facts.formation,
-            is_forming: matches!(member.facts.state, State::Forming { .. }),
-        };
-        view.values().filter(is_there).map(candidate).collect()
-    }
 }
 
 /// What a node tells about itself before it is in a cluster.
 pub(super) fn first_state(config: &Config) -> State {
-    match config.cluster.bootstrap_expect {
-        0 | 1 => State::Joining,
-        expect => State::Forming { expect: u32::from(expect) },
+    match Way::of(config) {
+        Way::Counted(_) => State::Forming { expect: config.cluster.bootstrap_expect.into() },
+        Way::Alone | Way::Any | Way::Join => State::Joining,
     }
 }
 
 /// Takes the node from its start to ready, and keeps its links in step with the sessions. Runs until the node leaves.
 pub(super) async fn run(node: Node, backup: Option<Backup>) {
     node.limit_scripts();
-    let cluster = &node.0.config.cluster;
-    let expect = (cluster.bootstrap_expect > 1).then(|| Expect {
-        nodes: usize::from(cluster.bootstrap_expect),
-        voters: usize::from(cluster.voters_target),
-    });
+    let way = Way::of(&node.0.config);
     let formed = match backup {
         Some(backup) => node.0.consensus.form_from(backup).await,
-        None if node.0.config.node.seeds.is_empty() && expect.is_none() => {
-            node.0.consensus.form_alone().await
-        }
+        None if way == Way::Alone => node.0.consensus.form_alone().await,
         None => Ok(()),
     };
     if let Err(error) = formed {
@@ -152,7 +122,8 @@ pub(super) async fn run(node: Node, backup: Option<Backup>) {
     }
     tokio::join!(
         keep_links(node.clone()),
-        seek_cluster(&node, expect),
+        fleet::seek_cluster(&node, way),
+        fleet::run(&node),
         tell_addresses(&node),
         tell_deaths(&node)
     );
@@ -184,26 +155,6 @@ async fn tell_addresses(node: &Node) {
         node.0.consensus.set_addresses(addresses);
         if views.changed().await.is_err() {
             return;
-        }
-    }
-}
-
-/// Joins or forms a cluster, and again should the cluster have dropped this node.
-async fn seek_cluster(node: &Node, expect: Option<Expect>) {
-    let mut steps = beat::every(STEP);
-    let mut announced = None;
-    while node.phase() < Phase::Leaving {
-        steps.tick().await;
-        node.0.consensus.step_towards_cluster(&node.candidates(), expect).await;
-        let formation = node.0.consensus.formation();
-        if formation.is_some() {
-            node.enter(Phase::Syncing);
-        }
-        if let Some(formation) = formation.filter(|_| formation != announced) {
-            if announced.replace(formation).is_some() {
-                node.note_formation(formation);
-            }
-            node.0.membership.set_formation(formation).await;
         }
     }
 }
@@ -243,6 +194,9 @@ async fn keep_links(node: Node) {
 
 async fn become_ready(node: Node, own: SessionId, sessions: SessionPeers) {
     attach_all(&node, own, &sessions).await;
+    if let Some(machine) = &node.0.fleet.machine {
+        machine.admit(&node).await;
+    }
     node.begin_notifying();
     node.enter(Phase::Ready);
     node.0.membership.set_state(State::Ready).await;

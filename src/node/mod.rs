@@ -20,6 +20,7 @@ mod durable_tests;
 mod error;
 pub mod events;
 mod features;
+mod fleet;
 mod gossip;
 #[cfg(test)]
 mod jobs_tests;
@@ -51,12 +52,15 @@ use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 
 pub use self::assembly::Parts;
+pub(crate) use self::assembly::random;
 use self::bind::Patterns;
 pub use self::bound::Bound;
 pub use self::config::Config;
 pub use self::doors::Door;
 pub use self::error::{Error, StartError};
 pub use self::events::{Event, Events};
+use self::fleet::Fleet;
+pub(crate) use self::fleet::Machine;
 use self::lifecycle::Phase;
 use self::meter::Meter;
 use self::overview::History;
@@ -83,6 +87,7 @@ struct Inner {
     membership: Membership,
     consensus: Consensus,
     pubsub: PubSub,
+    fleet: Fleet,
     patterns: Patterns,
     /// The bits of [`Flags`].
     notify: AtomicU16,

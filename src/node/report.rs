@@ -120,6 +120,7 @@ impl Node {
             requests: self.0.meter.read(),
             messages: messages(self.pubsub().traffic()),
             keys: self.0.consensus.kinds().into_iter().map(|(k, n)| (k, n as u64)).collect(),
+            problems: self.problems(),
             state_bytes: usage.used,
             state_max_bytes: usage.limit,
         }
@@ -146,9 +147,13 @@ impl Node {
 
     fn state(&self, raft: &consensus::Status) -> (State, Option<String>) {
         let because = |reason: &str| Some(reason.to_owned());
-        let refused = |reason: &str| match self.0.transport.refusal() {
-            Some(refusal) => Some(format!("{reason}; {refusal}")),
-            None => because(reason),
+        let refused = |reason: &str| {
+            let problems = self.problems().into_iter().take(3);
+            let mut causes: Vec<_> = [reason.to_owned()].into_iter().chain(problems).collect();
+            if causes.len() == 1 {
+                causes.extend(self.0.transport.refusal());
+            }
+            Some(causes.join("; "))
         };
         let stuck = self.0.consensus.stuck();
         match self.phase() {
@@ -158,6 +163,9 @@ impl Node {
             }
             Phase::Ready if stuck.is_some() => (State::Halted, stuck),
             Phase::Leaving => (State::Leaving, because("leaving")),
+            Phase::Ready if self.0.consensus.is_between_clusters() => {
+                (State::Syncing, refused("taking the state of the cluster that goes on"))
+            }
             Phase::Ready if raft.halted.is_some() => (State::Halted, raft.halted.clone()),
             Phase::Ready if raft.leader.is_none() => (State::Halted, because("no leader is known")),
             Phase::Ready if raft.session.is_none() => {

@@ -46,6 +46,8 @@ pub struct Status {
     pub messages: MessagesStatus,
     /// How many keys of each type there are in all databases, by the names that `TYPE` gives.
     pub keys: BTreeMap<&'static str, u64>,
+    /// What is wrong between this node and the others, for people: silent seeds, blocked links, a split.
+    pub problems: Vec<String>,
     /// The size of the state in bytes, by the formula that all nodes share.
     pub state_bytes: u64,
     /// Its limit; none before the cluster has agreed on one.

@@ -40,6 +40,9 @@ pub enum Error {
     /// The node does not start.
     #[error("{0}")]
     Node(#[from] node::StartError),
+    /// No port for the node can be had. Somebody must free one, or name another.
+    #[error("{0}")]
+    Address(String),
     /// The node could not go on.
     #[error("the node stopped: {0}")]
     Stopped(String),
@@ -85,6 +88,7 @@ impl Error {
             | Self::Folder(_)
             | Self::Foreign { .. }
             | Self::Key { .. }
+            | Self::Address(_)
             | Self::Unreadable { .. }
             | Self::Secret(_) => true,
             Self::Node(error) => error.is_configuration(),

@@ -46,7 +46,12 @@ pub(super) struct Journal {
     turn: tokio::sync::Mutex<()>,
     /// Wakes the task that renews it.
     changed: Notify,
+    /// The journals of dead processes that were read last, and where the newest of them ends.
+    read: tokio::sync::Mutex<(Vec<JournalName>, Option<Position>)>,
 }
+
+/// An epoch and an index.
+type Position = (u64, u64);
 
 #[derive(Debug, Default)]
 struct Open {
@@ -80,7 +85,11 @@ impl Recorder for Journal {
         open.epoch = open.epoch.max(self.formation.borrow().epoch);
         let at = (open.epoch, index);
         let raised = entry.raises_to().map_or(Ok(()), |level| self.raise(&mut open, level));
-        let append = |writer: &mut JournalWriter| writer.append(&self.place, at, entry);
+        let branch = self.formation.borrow().branch();
+        let append = |writer: &mut JournalWriter| {
+            writer.mark(&self.place, branch)?;
+            writer.append(&self.place, at, entry)
+        };
         let written = raised.and_then(|()| open.writers.iter_mut().try_for_each(append));
         if let Err(error) = written {
             open.writers.clear();
@@ -94,13 +103,29 @@ impl Recorder for Journal {
     fn replaced(&self, index: u64) {
         let mut open = self.open.lock();
         open.applied = index;
-        open.epoch = open.epoch.max(self.formation.borrow().epoch);
+        // Another cluster may be of an earlier epoch.
+        let least = if open.inherited.is_some() { open.epoch } else { 0 };
+        open.epoch = least.max(self.formation.borrow().epoch);
         open.writers = open.inherited.take().into_iter().collect();
         self.changed.notify_one();
     }
 
     fn voters_changed(&self) {
         self.changed.notify_one();
+    }
+
+    fn left_behind(&self) -> BoxFuture<'_, Option<(u64, u64)>> {
+        Box::pin(async move {
+            let mut read = self.read.lock().await;
+            let dead = self.of_the_dead();
+            if read.0 != dead {
+                let (reader, names) = (self.reader(), dead.clone());
+                let end = tokio::task::spawn_blocking(move || reader.newest(&names, 0)).await;
+                // One that cannot be read is reported by the node that needs it.
+                *read = (dead, end.ok()?.ok().flatten().map(|end| (end.epoch, end.index)));
+            }
+            read.1
+        })
     }
 
     fn inherit(&self, own: Reach) -> BoxFuture<'_, Result<Option<Inherited>, String>> {
@@ -121,6 +146,7 @@ impl Journal {
             open: Mutex::new(Open { epoch, ..Open::default() }),
             turn: tokio::sync::Mutex::default(),
             changed: Notify::new(),
+            read: tokio::sync::Mutex::default(),
         });
         node.consensus().record_by(Arc::clone(&journal) as Arc<dyn Recorder>);
         journal
@@ -149,7 +175,9 @@ impl Journal {
             (open.failure.take(), is_free && (open.writers.is_empty() || open.is_full()))
         };
         let failure = match failure {
-            None if is_due && is_needed(node) => self.renew(node).await.err(),
+            None if is_due && is_needed(node) && !node.consensus().is_between_clusters() => {
+                self.renew(node).await.err()
+            }
             failure => failure,
         };
         if let Some(error) = failure {
@@ -176,7 +204,9 @@ impl Journal {
         open.generation = open.generation.saturating_add(1);
         let name = JournalName::new(self.node, open.generation, level);
         self.place.fence(level)?;
-        JournalWriter::create(&self.place, name, open.epoch, index)
+        let mut writer = JournalWriter::create(&self.place, name, open.epoch, index)?;
+        writer.mark(&self.place, self.formation.borrow().branch())?;
+        Ok(writer)
     }
 
     async fn renew(&self, node: &Node) -> io::Result<()> {
@@ -245,11 +275,21 @@ impl Journal {
         matches!(self.locks.is_held(node), Ok(false))
     }
 
-    async fn take_from_dead(&self, own: Reach) -> Result<Option<Inherited>, Error> {
-        let _turn = self.turn.lock().await;
+    fn reader(&self) -> Reader {
+        Reader { place: self.place.clone(), locks: self.locks.clone() }
+    }
+
+    /// The journals of this node's branch that dead processes have left.
+    fn of_the_dead(&self) -> Vec<JournalName> {
         let mut dead = self.place.young_journals(Duration::MAX);
         dead.retain(|name| self.is_dead(name.node));
-        let reader = Reader { place: self.place.clone(), locks: self.locks.clone() };
+        self.place.keep_branch(&mut dead, Some(self.formation.borrow().branch()));
+        dead
+    }
+
+    async fn take_from_dead(&self, own: Reach) -> Result<Option<Inherited>, Error> {
+        let _turn = self.turn.lock().await;
+        let (dead, reader) = (self.of_the_dead(), self.reader());
         let limits = own.limits;
         let read = move || {
             let end = reader.beyond(&dead, &own)?;

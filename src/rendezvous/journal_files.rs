@@ -8,6 +8,7 @@
 //! <node id>.<n>.base     <node id>.<n>.snapshot   a backup
 //! <node id>.<n>.entries  <node id>.<n>.log        a snapshot file without an end. Head: the index of the base. Each chunk: index and entry
 //! <node id>.<n>.epoch.<e>                         empty. The journal has reached epoch e. Release 0.2.0 writes none
+//! <node id>.<n>.branch                            the branch that it is of. Without it: any
 //! ```
 
 use std::collections::BTreeSet;
@@ -20,8 +21,10 @@ use super::place::MeetingPlace;
 use super::saved::{SIZE_MAX, create_private, too_large};
 use crate::codec;
 use crate::command::{Entry, Level};
-use crate::ids::NodeId;
+use crate::ids::{Branch, NodeId};
 use crate::storage::Encoder;
+
+const BRANCH: &str = "branch";
 
 /// Names one journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -63,7 +66,7 @@ impl JournalName {
         let mut parts = file.split('.');
         let (node, generation) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
         let is_fenced = match parts.next()? {
-            "base" | "entries" | "epoch" => false,
+            "base" | "entries" | "epoch" | BRANCH => false,
             "snapshot" | "log" => true,
             _ => return None,
         };
@@ -79,6 +82,7 @@ pub(super) struct JournalWriter {
     encoder: Encoder,
     bytes: u64,
     epoch: u64,
+    branch: Option<Branch>,
 }
 
 impl JournalWriter {
@@ -93,7 +97,7 @@ impl JournalWriter {
         let mut file = create_private(&place.path().join(name.entries()))?;
         let (encoder, head) = Encoder::begin(&codec::encode(&index));
         file.write_all(&head)?;
-        Ok(Self { name, file, encoder, bytes: 0, epoch })
+        Ok(Self { name, file, encoder, bytes: 0, epoch, branch: None })
     }
 
     pub(super) const fn name(&self) -> JournalName {
@@ -102,6 +106,16 @@ impl JournalWriter {
 
     pub(super) const fn bytes(&self) -> u64 {
         self.bytes
+    }
+
+    /// Notes the branch that the next entries are of.
+    pub(super) fn mark(&mut self, place: &MeetingPlace, branch: Branch) -> io::Result<()> {
+        if self.branch != Some(branch) {
+            create_private(&place.path().join(self.name.file(BRANCH)))?
+                .write_all(branch.to_string().as_bytes())?;
+            self.branch = Some(branch);
+        }
+        Ok(())
     }
 
     /// Appends an entry that was applied in `epoch`.
@@ -167,6 +181,17 @@ impl MeetingPlace {
                 && self.age(&name.entries()).is_ok_and(|age| age < age_max)
         };
         self.journals().into_iter().filter(is_usable).collect()
+    }
+
+    /// Keeps the journals of one branch, since epochs and indexes of two cannot be compared: the one given, or that of the youngest.
+    pub(super) fn keep_branch(&self, journals: &mut Vec<JournalName>, branch: Option<Branch>) {
+        let of = |name: &JournalName| {
+            fs::read_to_string(self.path().join(name.file(BRANCH))).ok().filter(|it| !it.is_empty())
+        };
+        let youngest =
+            || journals.iter().min_by_key(|name| self.age(&name.entries()).ok()).and_then(of);
+        let Some(kept) = branch.map(|branch| branch.to_string()).or_else(youngest) else { return };
+        journals.retain(|name| of(name).is_none_or(|its| its == kept));
     }
 
     /// Removes the files of some journals, on another thread: large ones take long.

@@ -118,7 +118,8 @@ impl Meeting<'_> {
 
     /// Makes a saved state of the newest journal of killed processes, unless there is one.
     async fn save_journals(&self) -> Result<(), Error> {
-        let journals = self.place.young_journals(self.keep_state);
+        let mut journals = self.place.young_journals(self.keep_state);
+        self.place.keep_branch(&mut journals, None);
         if journals.is_empty() || self.place.saved(self.keep_state)?.is_some() {
             return Ok(());
         }

@@ -1,4 +1,5 @@
-//! Processes of one user on one machine find each other without any configuration, and form one cluster.
+//! Processes of one user on one machine find each other without any configuration, and form one cluster. With a URL they join those of
+//! other machines; see `fleet.rs`.
 //!
 //! Owns the question who forms and who joins, and the folder through which processes meet. Does not own the node, nor the locks
 //! that tell who lives; `node` and `host` do. Invariant: a cluster is formed only by a process that has the folder's turn
@@ -16,8 +17,11 @@
 //!   <node id>.member     the address of a node that is in the cluster; it counts while the lock is held
 //! ```
 
+mod address;
+mod doctor;
 mod error;
 mod fence;
+mod fleet;
 mod journal;
 mod journal_files;
 mod meet;
@@ -33,11 +37,13 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 
+pub use self::doctor::{Finding, Verdict, examine};
 pub use self::error::Error;
 use self::place::MeetingPlace;
 use crate::host;
 use crate::ids::Label;
-use crate::node::{Config, Node};
+use crate::node::config::Url;
+use crate::node::{Config, Node, StartError};
 
 /// How long a process looks for its cluster before it gives up.
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -53,6 +59,8 @@ pub const FOLDER_VARIABLE: &str = "QUORATE_RENDEZVOUS";
 /// it. Comes back when the node is ready. The processes meet in the folder that `QUORATE_RENDEZVOUS` names, else in
 /// `quorate-<user id>` in the folder for temporary files.
 ///
+/// With `QUORATE_URL` in the environment, the node is one of that fleet instead, as with [`connect`].
+///
 /// `config` says the rest. Unless it says otherwise the secret comes from the folder, and so do the locks by which the
 /// others know of a death at once and go on by themselves, even one of two. The last process to leave saves the state, and the next
 /// one takes it over if it starts within ten minutes; see [`Options::keep_state`].
@@ -67,7 +75,26 @@ pub async fn start(name: &str, config: Config) -> Result<Node, Error> {
     Options::default().start(name, config).await
 }
 
-/// The same in a folder of the caller's choice, in which each cluster has a folder of its own. It is made if it is not there,
+/// Starts a node in the fleet that a URL names; see [`Url`]. Comes back when the node is ready. Until then the log says what it waits for.
+///
+/// ```no_run
+/// # async fn example(url: &str) -> Result<(), quorate::rendezvous::Error> {
+/// let node = quorate::rendezvous::connect(url, quorate::Config::default()).await?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// # Errors
+/// When the URL or the folder of this machine cannot be used, when no port is free, or when the node stops before it is ready.
+///
+/// # Cancel safety
+/// As [`start`].
+pub async fn connect(url: &str, config: Config) -> Result<Node, Error> {
+    let (url, name) = (url.parse().map_err(StartError::Config)?, config.cluster.id.clone());
+    Options::default().url(url).start(name.as_str(), config).await
+}
+
+/// As [`start`], in a folder of the caller's choice, in which each cluster has a folder of its own. It is made if it is not there,
 /// and must be on a local disk.
 ///
 /// # Errors
@@ -96,11 +123,12 @@ pub async fn start_in(folder: &Path, name: &str, config: Config) -> Result<Node,
 pub struct Options {
     folder: Option<PathBuf>,
     keep_state: Duration,
+    url: Option<Url>,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { folder: None, keep_state: KEEP_STATE }
+        Self { folder: None, keep_state: KEEP_STATE, url: None }
     }
 }
 
@@ -123,6 +151,14 @@ impl Options {
         self
     }
 
+    /// Makes the node one of the fleet that `url` names, whatever the environment says. A cluster in the URL goes before the name that
+    /// the node is started with.
+    #[must_use]
+    pub fn url(mut self, url: Url) -> Self {
+        self.url = Some(url);
+        self
+    }
+
     /// Starts a node in the cluster called `name`, as [`start`] does.
     ///
     /// # Errors
@@ -131,15 +167,34 @@ impl Options {
     /// # Cancel safety
     /// As [`start`].
     pub async fn start(&self, name: &str, config: Config) -> Result<Node, Error> {
-        self.starting(name, config).await
+        let node = self.begin(name, config).await?;
+        tokio::select! {
+            biased;
+            () = node.ready() => Ok(node),
+            why = node.stopped() => Err(Error::Stopped(why)),
+        }
     }
 
-    /// A plain function, so that the meeting is compiled here once and not again in each program.
-    fn starting<'a>(&'a self, name: &'a str, config: Config) -> BoxFuture<'a, Result<Node, Error>> {
+    /// The same, but a node of a fleet is given as soon as it runs, so that its status can be read while it seeks the others.
+    ///
+    /// # Errors
+    /// As [`start`].
+    // A plain function, so that the meeting is compiled here once and not again in each program.
+    pub fn begin<'a>(
+        &'a self,
+        name: &'a str,
+        mut config: Config,
+    ) -> BoxFuture<'a, Result<Node, Error>> {
         Box::pin(async move {
             let name: Label = name.parse()?;
             let folder = self.folder.clone().map_or_else(default_folder, Ok)?;
-            let place = MeetingPlace::open(&folder, &name)?;
+            let url =
+                self.url.clone().map_or_else(|| Url::from_env_for(&config), |url| Ok(Some(url)));
+            if let Some(url) = url.map_err(StartError::Config)? {
+                config.cluster.id = name;
+                return fleet::start(&folder, &url, config, self.keep_state).await;
+            }
+            let place = MeetingPlace::open(&folder, name.as_str())?;
             let config = fit(config, name, &place)?;
             meet::meet(&place, &config, self.keep_state, PATIENCE).await
         })
@@ -166,7 +221,9 @@ fn fit(mut config: Config, name: Label, place: &MeetingPlace) -> Result<Config, 
         ("node.seeds", !node.seeds.is_empty()),
         ("node.data_dir", node.data_dir.is_some()),
         ("restore", node.restore.is_some()),
-        ("cluster.bootstrap_expect", cluster.bootstrap_expect > 1),
+        ("cluster.bootstrap_expect", cluster.bootstrap_expect != 1),
+        ("cluster.join_only", cluster.join_only),
+        ("node.vote", !node.vote),
     ] {
         if is_given {
             return Err(Error::Key { key });

@@ -11,13 +11,14 @@ use rand::TryRng;
 
 use super::Error;
 use crate::host::{Folder, Place, Share, Turn};
-use crate::ids::{Label, NodeId};
+use crate::ids::NodeId;
 use crate::transport::Secret;
 
 const SECRET: &str = "secret";
 const TURN: &str = "turn";
 const DOOR: &str = "door";
 const ENDING: &str = ".member";
+const STARTED: &str = ".address";
 const FIRST_LINE: &str = "quorate 1";
 
 /// The folder of one cluster.
@@ -41,9 +42,9 @@ pub(super) type Members = BTreeMap<NodeId, Member>;
 
 impl MeetingPlace {
     /// Opens the folder of the cluster `name` within `outer`, and makes both if they are not there.
-    pub(super) fn open(outer: &Path, name: &Label) -> Result<Self, Error> {
+    pub(super) fn open(outer: &Path, name: &str) -> Result<Self, Error> {
         let outer = Folder::open(outer)?;
-        Ok(Self(Folder::open(&outer.path().join(name.as_str()))?))
+        Ok(Self(Folder::open(&outer.path().join(name))?))
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -126,11 +127,28 @@ impl MeetingPlace {
         Ok(self.0.remove(name)?)
     }
 
-    /// Lists the members whose processes live, and clears away what the others left.
+    /// Shows where a process of a fleet is reached, from its start on.
+    pub(super) fn show_address(&self, node: NodeId, address: SocketAddr) -> Result<(), Error> {
+        Ok(self
+            .0
+            .write(&format!("{node}{STARTED}"), &format!("{FIRST_LINE}\naddress {address}\n"))?)
+    }
+
+    /// Lists the living processes that have shown their address.
+    pub(super) fn started(&self, locks: &Place) -> Result<Members, Error> {
+        self.living(locks, STARTED)
+    }
+
+    /// Lists the members whose processes live.
     pub(super) fn members(&self, locks: &Place) -> Result<Members, Error> {
+        self.living(locks, ENDING)
+    }
+
+    /// Reads the files with one ending whose processes live, and clears away what the others left.
+    fn living(&self, locks: &Place, ending: &str) -> Result<Members, Error> {
         let mut members = Members::new();
         for name in self.0.names()? {
-            let Some(node) = name.strip_suffix(ENDING).and_then(|id| id.parse().ok()) else {
+            let Some(node) = name.strip_suffix(ending).and_then(|id| id.parse().ok()) else {
                 continue;
             };
             if !locks.is_held(node)? {

@@ -27,7 +27,7 @@ pub(super) struct Reader {
 pub(super) struct End {
     pub(super) name: JournalName,
     pub(super) epoch: u64,
-    index: u64,
+    pub(super) index: u64,
     /// None if it has only a base.
     entry: Option<Entry>,
 }

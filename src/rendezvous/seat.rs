@@ -191,6 +191,7 @@ impl Seat {
         let mut journals = place.young_journals(*keep_state);
         journals
             .retain(|name| name.node != node.id() && matches!(locks.is_held(name.node), Ok(false)));
+        place.keep_branch(&mut journals, Some(node.consensus().formations().borrow().branch()));
         let reader = Reader { place: place.clone(), locks: locks.clone() };
         let own = node.consensus().reach();
         let read = tokio::task::spawn_blocking(move || reader.beyond(&journals, &own)).await;
@@ -203,7 +204,8 @@ impl Seat {
         }
         let pieces = match node.last_state().await {
             Ok(Some(pieces)) => pieces,
-            Ok(None) => return,
+            // Other machines go on, so what is here would soon be old.
+            Ok(None) => return self.0.place.remove_journals(|name| name.node == node.id()).await,
             Err(error) => {
                 return tracing::error!(%error, "{UNSAVED}");
             }
@@ -230,18 +232,24 @@ impl Seat {
     }
 }
 
+/// Tells whether a node of a fleet has members on other machines.
+fn has_other_machines(node: &Node) -> bool {
+    node.config().cluster.bootstrap_expect != 1 && node.consensus().has_other_machines()
+}
+
 #[async_trait]
 impl Succession for Seat {
     async fn settle(&self, node: &Node) -> bool {
         let mut part = self.0.part.lock().await;
         if !matches!(*part, Part::Member) {
-            return matches!(*part, Part::Last { turn: Some(_), .. });
+            return matches!(*part, Part::Last { turn: Some(_), .. }) && !has_other_machines(node);
         }
         *part = self.look_who_stays().await.unwrap_or_else(|error| {
             tracing::warn!(%error, "leaving without a look at who stays");
             Part::Leaving
         });
-        let is_last = matches!(*part, Part::Last { turn: Some(_), .. });
+        let is_last =
+            matches!(*part, Part::Last { turn: Some(_), .. }) && !has_other_machines(node);
         if is_last {
             node.outlast(LEAVERS_MAX).await;
         }

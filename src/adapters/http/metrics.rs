@@ -67,6 +67,8 @@ pub(super) fn text(status: &Status) -> String {
     gauge(&mut out, "quorate_bound", bound, status.bound);
     gauge(&mut out, "quorate_waiting", "Clients that wait for a list element.", status.waiting);
     gauge(&mut out, "quorate_cluster_epoch", "The epoch of the cluster.", cluster.epoch);
+    let help = "Silent seeds, blocked links and splits that the status of this node names.";
+    gauge(&mut out, "quorate_problems", help, count(status.problems.len()));
     requests(&mut out, &status.requests);
     let MessagesStatus { published, unreliable, delivered } = status.messages;
     let help = "Messages published on this node, the unreliable ones apart.";

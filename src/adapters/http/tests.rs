@@ -23,6 +23,7 @@ fn status(state: State, reason: Option<&str>) -> Status {
     let id = NodeId::from_random(0xa1);
     let address = SocketAddr::from(([127, 0, 0, 1], 7370));
     Status {
+        problems: Vec::new(),
         state_bytes: 0,
         state_max_bytes: Some(1 << 30),
         node: NodeStatus {

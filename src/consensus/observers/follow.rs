@@ -8,6 +8,7 @@
 //! counted for a majority; a later leader that takes this node in finds a log that agrees with its own. A node outside the
 //! membership never stands for election, however long it hears nothing.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,8 +20,8 @@ use super::intake::{Begin, Intake};
 use super::shared::Observers;
 use super::sources::{self, Attempt, Field, Stand};
 use crate::codec;
-use crate::consensus::replica::raft::Vote;
-use crate::consensus::replica::wire::{Alive, Answer, Call, Supply, Wish};
+use crate::consensus::replica::raft::{Vote, foreign_id};
+use crate::consensus::replica::wire::{Alive, Answer, Begun, Call, Supply, Wish};
 use crate::host::Evidence;
 use crate::ids::NodeId;
 use crate::transport::{Class, FrameReceiver, Peer};
@@ -31,6 +32,8 @@ const OPEN_MAX: Duration = Duration::from_secs(1);
 const PAUSE: Duration = Duration::from_millis(200);
 /// How many heartbeats may pass without a byte from the source.
 const SILENT_HEARTBEATS: u32 = 10;
+/// After how long a source in another region is left for a close one.
+const CLOSER_AFTER: Duration = Duration::from_secs(20);
 /// Frames above this may take a while over a slow link, in bytes.
 const LARGE: usize = 64 * 1024;
 
@@ -84,8 +87,13 @@ impl Observers {
         let open: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
         let known: Vec<_> = self.upstream.known();
         let leader = self.leader().map(|(id, _)| id);
-        let others = known.into_iter().chain(open).filter(|id| *id != self.node).collect();
-        Field { me: self.node, leader, voters: self.voters(), others, lost }
+        let others = known.into_iter().chain(open.clone()).filter(|id| *id != self.node);
+        let others: BTreeSet<_> = others.collect();
+        let (voters, peers) = (self.voters(), &self.links.peers);
+        let all = || voters.iter().chain(&others).copied();
+        let far = all().filter(|id| peers.is_far(*id)).collect();
+        let close = all().filter(|id| peers.is_close(*id) && open.contains(id)).collect();
+        Field { me: self.node, leader, voters, others, lost, far, close }
     }
 }
 
@@ -104,9 +112,12 @@ enum End {
 pub(crate) async fn run(shared: Arc<Observers>) {
     let mut ticks = shared.ticker(|timing| timing.heartbeat);
     let mut begun = None;
-    let mut lost = None;
+    let (mut lost, mut formation) = (None, shared.links.formation());
     loop {
         ticks.tick().await;
+        if std::mem::replace(&mut formation, shared.links.formation()) != formation {
+            begun = None;
+        }
         if shared.must_follow() {
             lost = round(&shared, &mut begun, lost).await;
         }
@@ -119,6 +130,7 @@ async fn round(
     begun: &mut Option<Begin>,
     lost: Option<NodeId>,
 ) -> Option<NodeId> {
+    let formation = shared.links.formation();
     for attempt in sources::attempts(&shared.field(lost)) {
         let Some(placement) = shared.placement_of(attempt.source) else {
             continue;
@@ -142,7 +154,7 @@ async fn round(
                 return Some(attempt.source);
             }
         }
-        if !shared.must_follow() {
+        if !shared.must_follow() || shared.links.formation() != formation {
             return None;
         }
     }
@@ -164,10 +176,14 @@ async fn follow(
         Ok(Err(error)) => return End::Failed(error.to_string()),
         Err(_) => return End::Failed("it does not answer".to_owned()),
     };
+    let wanted = |index| Begun { last: foreign_id(shared.node, index), chunks: 0 };
     let wish = Wish {
         node: shared.node,
         applied: shared.state.position().0,
-        begun: begun.as_ref().and_then(Begin::stand),
+        begun: begun
+            .as_ref()
+            .and_then(Begin::stand)
+            .or(shared.state.awaited_snapshot().map(wanted)),
         urgency: attempt.urgency,
     };
     if let Err(error) = sender.send(codec::encode(&wish)).await {
@@ -324,6 +340,12 @@ impl Stream<'_> {
         let leader = shared.leader().map(|(id, _)| id);
         if sources::should_spare(self.source, leader, shared.voters().len()) {
             return Some("it leads, and others vote too");
+        }
+        if since > CLOSER_AFTER
+            && shared.links.peers.is_far(self.source)
+            && !sources::closer(&shared.field(None)).is_empty()
+        {
+            return Some("another source is closer");
         }
         let age = alive.map_or(Duration::ZERO, |alive| Duration::from_millis(alive.age_ms));
         if age.saturating_add(silent) > patience {

@@ -106,6 +106,9 @@ impl<'a> Intake<'a> {
         if request.vote.leader_id.node_id == self.shared.node {
             return Err("it has no newer leader than this node was".to_owned());
         }
+        if self.shared.state.awaited_snapshot().is_some() {
+            return Err("it sent entries, and this node needs a snapshot".to_owned());
+        }
         if !is_sound(&request) {
             return Err("it sent entries that no leader could have sent".to_owned());
         }
@@ -129,6 +132,9 @@ impl<'a> Intake<'a> {
     ) -> Result<(), String> {
         if vote.leader_id.node_id == self.shared.node {
             return Err("it has no newer leader than this node was".to_owned());
+        }
+        if meta.last_log_id.map(|id| id.index()) < self.shared.state.awaited_snapshot() {
+            return Err("it sent a snapshot that is too old for this node".to_owned());
         }
         let covers = |last: LogId| vote.committed && *last.committed_leader_id() <= vote.leader_id;
         if !meta.last_log_id.is_some_and(covers) {

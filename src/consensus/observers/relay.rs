@@ -231,6 +231,10 @@ struct Feed<'a> {
 
 impl Feed<'_> {
     async fn run(mut self) -> Result<(), Error> {
+        if self.next == 0 && self.begun.is_some() {
+            self.tell().await?;
+            self.send_snapshot().await?;
+        }
         loop {
             self.tell().await?;
             self.head.mark_unchanged();
@@ -319,8 +323,9 @@ impl Feed<'_> {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
             let purged = self.shared.log.purged().map_or(0, |id| id.index());
+            let least = self.begun.map_or(0, |begun| begun.last.index()).max(purged);
             let is_usable =
-                |meta: &SnapshotMeta| meta.last_log_id.is_some_and(|id| id.index() >= purged);
+                |meta: &SnapshotMeta| meta.last_log_id.is_some_and(|id| id.index() >= least);
             if let Some(held) =
                 self.shared.followers.held.lock().as_mut().filter(|h| is_usable(&h.meta))
             {

@@ -36,6 +36,21 @@ pub(crate) struct Field {
     pub(crate) others: BTreeSet<NodeId>,
     /// The source that it has just lost.
     pub(crate) lost: Option<NodeId>,
+    /// Those that are known to be in another region.
+    pub(crate) far: BTreeSet<NodeId>,
+    /// Those with a session that are known to be in this one.
+    pub(crate) close: BTreeSet<NodeId>,
+}
+
+/// The sources in this region that are better than a far one: voters that do not lead, or else the observer with the lowest id. That one
+/// follows a far voter, so that the log crosses the distance once.
+pub(crate) fn closer(field: &Field) -> Vec<NodeId> {
+    let feeds = |id: &&NodeId| field.leader != Some(**id) && field.lost != Some(**id);
+    let voters: Vec<_> = field.close.intersection(&field.voters).filter(feeds).copied().collect();
+    if !voters.is_empty() || field.voters.is_disjoint(&field.far) {
+        return voters;
+    }
+    field.close.iter().filter(feeds).filter(|id| **id < field.me).take(2).copied().collect()
 }
 
 /// Gives whom to ask, in this order, until one takes this node on.
@@ -44,7 +59,9 @@ pub(crate) fn attempts(field: &Field) -> Vec<Attempt> {
     let leads = |id: &NodeId| field.leader == Some(*id) && !is_sole(id);
     let ranked = |ids: Vec<NodeId>| {
         let mut ids: Vec<_> = ids.into_iter().filter(|id| *id != field.me).collect();
-        ids.sort_by_key(|id| (field.lost == Some(*id), rank(field.me, *id)));
+        ids.sort_by_key(|id| {
+            (field.lost == Some(*id), field.far.contains(id), rank(field.me, *id))
+        });
         ids
     };
     let known: Vec<_> = field.voters.iter().copied().filter(|id| !leads(id)).collect();
@@ -60,7 +77,9 @@ pub(crate) fn attempts(field: &Field) -> Vec<Attempt> {
         let attempt = move |source: &NodeId| Attempt { source: *source, urgency };
         ids.iter().map(attempt).collect::<Vec<_>>()
     };
+    let closer = if field.far.is_empty() { Vec::new() } else { closer(field) };
     [
+        ask(&closer, Urgency::Crowded),
         ask(&near, Urgency::Ordinary),
         ask(&near, Urgency::Crowded),
         ask(&far, Urgency::Crowded),
@@ -170,8 +189,21 @@ mod tests {
             leader: Some(id(leader)),
             voters: voters.iter().map(|n| id(*n)).collect(),
             others: others.iter().map(|n| id(*n)).collect(),
-            lost: None,
+            ..Field::default()
         }
+    }
+
+    #[test]
+    fn a_far_region_is_fed_through_one_of_its_observers() {
+        let mut region = [7, 8, 9];
+        region.sort_by_key(|number| id(*number));
+        let first = |me: u64| {
+            let close = region.iter().filter(|it| **it != me).map(|it| id(*it)).collect();
+            let far = [1, 2, 3].map(id).into();
+            attempts(&Field { close, far, ..field(me, 1, &[1, 2, 3], &region) })[0].source
+        };
+        assert!([id(2), id(3)].contains(&first(region[0])));
+        assert_eq!([first(region[1]), first(region[2])], [id(region[0]); 2]);
     }
 
     #[test]

@@ -104,6 +104,11 @@ impl Upstream {
         inner.known.len() > before
     }
 
+    /// Forgets the nodes of a formation that this node has left.
+    pub(crate) fn forget_known(&self) {
+        self.0.lock().known.clear();
+    }
+
     /// The last entry of a formation that this node has ever been told to be committed.
     pub(crate) fn furthest(&self, formation: FormationId) -> u64 {
         let (of, index) = self.0.lock().furthest;

@@ -107,6 +107,11 @@ impl ClusterTime {
         inner.reckoning = Some(Reckoning { at, when: steady });
     }
 
+    /// Forgets the time of a cluster that this node has left.
+    pub(crate) fn forget(&self) {
+        self.inner.lock().reckoning = None;
+    }
+
     /// Takes in how far Unix time is ahead in the state of this node.
     pub(crate) fn note_offset(&self, offset: Option<UnixOffset>) {
         self.inner.lock().offset = offset;

@@ -77,7 +77,7 @@ impl Engines {
         snapshots: &Snapshots,
         state: &Arc<State>,
     ) -> Result<Raft, Error> {
-        let timing = Timing::of(&state.followed.borrow().in_effect);
+        let timing = state.timing();
         let settings = Arc::new(settings(&links.config, &timing)?);
         *self.timing.lock() = timing;
         let gate = ApplyGate::default();

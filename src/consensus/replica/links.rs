@@ -14,6 +14,7 @@ use tokio::sync::watch;
 
 use super::acks::Acks;
 use super::log;
+use super::peers::Peers;
 use super::raft::Types;
 use super::wire::{Answer, Call, SHORTCUTS_SINCE};
 use crate::codec;
@@ -32,6 +33,7 @@ pub(crate) struct Links {
     pub(crate) config: Config,
     pub(crate) host: Host,
     pub(crate) acks: Acks,
+    pub(crate) peers: Peers,
     formation: watch::Sender<FormationId>,
     /// Keeps the formation beyond this process.
     log: log::LogStore,
@@ -54,8 +56,19 @@ impl Links {
         let formation = if log.is_used() { log.formation() } else { FormationId::NONE };
         let (formation, addresses) = (watch::Sender::new(formation), Mutex::default());
         let (committed, commits_wanted) = (AtomicU64::new(0), watch::Sender::default());
-        let acks = Acks::new(log.clone());
-        Self { transport, config, host, acks, formation, log, addresses, committed, commits_wanted }
+        let (acks, peers) = (Acks::new(log.clone()), Peers::default());
+        Self {
+            transport,
+            config,
+            host,
+            acks,
+            peers,
+            formation,
+            log,
+            addresses,
+            committed,
+            commits_wanted,
+        }
     }
 
     pub(super) const fn log(&self) -> &log::LogStore {

@@ -16,6 +16,7 @@ pub(super) mod long;
 pub(super) mod machine;
 pub(super) mod network;
 pub(super) mod outbox;
+pub(super) mod peers;
 pub(super) mod raft;
 pub(super) mod recorder;
 pub(super) mod replay;

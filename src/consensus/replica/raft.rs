@@ -68,3 +68,9 @@ impl fmt::Display for Proposal {
         }
     }
 }
+
+/// The id of an entry that no leader of this cluster has written.
+pub(crate) fn foreign_id(node: NodeId, index: u64) -> LogId {
+    use openraft::vote::RaftLeaderId;
+    LogId::new(<Types as openraft::RaftTypeConfig>::LeaderId::new(0, node).to_committed(), index)
+}

@@ -49,6 +49,9 @@ pub(crate) trait Recorder: fmt::Debug + Send + Sync {
     /// Other nodes vote than before.
     fn voters_changed(&self);
 
+    /// Gives the epoch and the index at which the newest journal of a dead process ends.
+    fn left_behind(&self) -> BoxFuture<'_, Option<(u64, u64)>>;
+
     /// Gives the newest state that a dead process has left in a journal, if it goes beyond `own`. The caller must then install it.
     /// An error says which file cannot be read, and what to do.
     fn inherit(&self, own: Reach) -> BoxFuture<'_, Result<Option<Inherited>, String>>;

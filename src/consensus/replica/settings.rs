@@ -36,6 +36,25 @@ pub(crate) struct Own {
     pub(crate) allowed: Level,
     /// How long all members must support a level before the cluster rises to it by itself.
     pub(crate) wait: Duration,
+    pub(crate) conduct: Conduct,
+}
+
+/// What this node may do in a fleet.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Conduct {
+    pub(crate) may_vote: bool,
+    /// Whether it is of a fleet that was given no count of nodes.
+    pub(crate) is_fleet: bool,
+    /// Whether five vote in place of three, where there are enough machines.
+    pub(crate) grows_to_five: bool,
+    /// After how long without a majority it continues without proof. None: never.
+    pub(crate) continue_after: Option<Duration>,
+}
+
+impl Default for Conduct {
+    fn default() -> Self {
+        Self { may_vote: true, is_fleet: false, grows_to_five: false, continue_after: None }
+    }
 }
 
 /// The settings of a cluster as one node passes them to another, or keeps them on its disk.
@@ -84,10 +103,11 @@ pub(crate) fn as_compared(settings: &Settings) -> Vec<(String, String)> {
     known.map(|setting| (setting.key().to_owned(), text(setting))).collect()
 }
 
-/// Ticks at a period that follows the settings.
+/// Ticks at a period that follows the times in effect.
 #[derive(Debug)]
 pub(crate) struct Ticker {
     settings: watch::Receiver<Followed>,
+    round_trip: watch::Receiver<Duration>,
     period: fn(&Timing) -> Duration,
     ticks: Interval,
 }
@@ -95,21 +115,23 @@ pub(crate) struct Ticker {
 impl Ticker {
     pub(crate) fn new(
         mut settings: watch::Receiver<Followed>,
+        mut round_trip: watch::Receiver<Duration>,
         period: fn(&Timing) -> Duration,
     ) -> Self {
-        let ticks = beat::every(period(&Timing::of(&settings.borrow_and_update().in_effect)));
-        Self { settings, period, ticks }
+        let timing = Timing::of(&settings.borrow_and_update().in_effect);
+        let ticks = beat::every(period(&timing.over(*round_trip.borrow_and_update())));
+        Self { settings, round_trip, period, ticks }
     }
 
-    /// Waits for the next tick. New settings make one at once. Cancel safe.
+    /// Waits for the next tick. New times make one at once. Cancel safe.
     pub(crate) async fn tick(&mut self) {
         tokio::select! {
             biased;
-            Ok(()) = self.settings.changed() => {
-                *self = Self::new(self.settings.clone(), self.period);
-                self.ticks.tick().await;
-            }
-            _ = self.ticks.tick() => {}
+            Ok(()) = self.settings.changed() => {}
+            Ok(()) = self.round_trip.changed() => {}
+            _ = self.ticks.tick() => return,
         }
+        *self = Self::new(self.settings.clone(), self.round_trip.clone(), self.period);
+        self.ticks.tick().await;
     }
 }

@@ -63,7 +63,7 @@ impl Replica {
     }
 
     pub(crate) fn timing(&self) -> Timing {
-        Timing::of(&self.settings())
+        self.state.timing()
     }
 
     pub(crate) fn voting(&self) -> Voting {
@@ -72,13 +72,21 @@ impl Replica {
 
     /// Ticks at a period that follows the times in effect.
     pub(crate) fn ticker(&self, period: fn(&Timing) -> Duration) -> Ticker {
-        Ticker::new(self.state.followed.subscribe(), period)
+        Ticker::new(self.state.followed.subscribe(), self.state.round_trip.subscribe(), period)
     }
 
     /// Goes into a formation with these settings. The settings of a node that has a log stay.
     pub(crate) fn enter(&self, formation: FormationId, settings: Followed) {
+        self.enter_from(formation, settings, 0);
+    }
+
+    /// The same. A node that waits for a snapshot takes none of this formation that stands before `index`.
+    pub(crate) fn enter_from(&self, formation: FormationId, settings: Followed, index: u64) {
         if !self.is_formed() {
             self.state.inherit(settings);
+        }
+        if self.state.awaited_snapshot().is_some() && !self.links.is_formation(formation) {
+            self.state.await_snapshot(index);
         }
         self.log.set_settings(*self.state.followed.borrow());
         self.links.set_formation(formation);

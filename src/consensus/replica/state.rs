@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::watch;
@@ -19,6 +20,7 @@ use super::settings::Followed;
 use super::witness::{self, Deed, Look, Stand};
 use crate::command::settings::Setting;
 use crate::command::{Entry, Level, Request};
+use crate::consensus::config::Timing;
 use crate::consensus::session::notifications::Notifications;
 use crate::consensus::session::pending::Pending;
 use crate::consensus::session::readers::Readers;
@@ -75,6 +77,10 @@ pub(crate) struct State {
     pub(crate) level: watch::Sender<Level>,
     /// The shared settings that this node follows; see `settings.rs`.
     pub(crate) followed: watch::Sender<Followed>,
+    /// The round trip to the furthest voter, which the times in effect allow for.
+    pub(crate) round_trip: watch::Sender<Duration>,
+    /// While the keyspace is that of a formation which this node has left: the lowest index of a snapshot that may replace it.
+    stale: Mutex<Option<u64>>,
     keyspace: RwLock<Keyspace>,
     position: Mutex<Position>,
     /// The index of the last entry applied.
@@ -107,6 +113,8 @@ impl State {
             level: watch::Sender::new(Level::V0_2),
             followed: watch::Sender::new(followed),
             keyspace: RwLock::new(Keyspace::at_start_of_log(first_limits(&followed))),
+            round_trip: watch::Sender::default(),
+            stale: Mutex::default(),
             position: Mutex::default(),
             applied: watch::Sender::new(0),
             sessions: watch::Sender::default(),
@@ -125,6 +133,22 @@ impl State {
     /// The limits for a state that has no settings of its own yet.
     pub(crate) fn limits(&self) -> Limits {
         first_limits(&self.followed.borrow())
+    }
+
+    /// The times in effect.
+    pub(crate) fn timing(&self) -> Timing {
+        Timing::of(&self.followed.borrow().in_effect).over(*self.round_trip.borrow())
+    }
+
+    /// Gives the lowest index of the snapshot that this node waits for, while its keyspace is of a formation that it has left. It
+    /// takes no entry and no message of Raft meanwhile.
+    pub(crate) fn awaited_snapshot(&self) -> Option<u64> {
+        *self.stale.lock()
+    }
+
+    /// Waits for a snapshot that stands at `index` or later.
+    pub(crate) fn await_snapshot(&self, index: u64) {
+        *self.stale.lock() = Some(index);
     }
 
     pub(crate) fn level(&self) -> Level {
@@ -318,6 +342,7 @@ impl State {
         position.applied = meta.last_log_id;
         position.membership = meta.last_membership.clone();
         drop(position);
+        *self.stale.lock() = None;
         self.applied.send_replace(index);
     }
 

@@ -3,6 +3,7 @@
 //! Owns the calls and their answers, and the frames of forwarded batches and snapshots. Does not send them.
 //! Invariant: a variant keeps its place for ever, since the place is what stands on the wire.
 
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -74,6 +75,12 @@ pub(crate) enum Call {
     Raise { level: Level },
     /// As `Promise`, and follow my settings.
     Found { initiator: NodeId, formation: FormationId, settings: Box<Followed> },
+    /// How is your cluster, and which of these nodes can you prove dead? With `call_back`, dial me there first.
+    Probe { about: Vec<(NodeId, Placement)>, call_back: Option<SocketAddr> },
+    /// I have left this formation once, and have forgotten my votes. From which index on am I no member of it?
+    Return { node: NodeId },
+    /// All survivors have promised: continue as `next`, if a journal on your machine ends behind this epoch and index.
+    Succeed { next: FormationId, beyond: (u64, u64) },
 }
 
 /// Whether all members support a higher feature level.
@@ -135,6 +142,12 @@ pub(crate) enum Answer {
     Described {
         json: String,
     },
+    /// See `survival/probe.rs`.
+    Probed {
+        json: String,
+    },
+    /// No journal here has more.
+    NothingMore,
 }
 
 /// A batch on its way to the leader.
@@ -182,7 +195,7 @@ pub(crate) struct Wish {
     pub(crate) node: NodeId,
     /// The last entry that it has applied.
     pub(crate) applied: Option<LogId>,
-    /// The snapshot of which it has a beginning.
+    /// The snapshot of which it has a beginning. Without `applied`, it takes no entries, and no snapshot before this one.
     pub(crate) begun: Option<Begun>,
     pub(crate) urgency: Urgency,
 }

@@ -120,7 +120,11 @@ impl Requests {
     async fn clock_of(&self, voter: NodeId) -> Option<UnixOffset> {
         let peer = self.links.peer(voter, &self.placement_of(voter)?);
         let asked = self.state.time.now();
-        let told = self.links.call(&peer, &Call::Clock, ANSWER_MAX).await.ok()?;
+        let told = self
+            .links
+            .call(&peer, &Call::Clock, ANSWER_MAX + self.links.peers.round_trip(voter))
+            .await
+            .ok()?;
         let Answer::Clock { unix } = told else { return None };
         let passed = self.state.time.now().since(asked);
         Some(UnixOffset::between(unix, asked.saturating_add(passed / 2)))

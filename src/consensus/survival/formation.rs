@@ -1,16 +1,19 @@
 //! How a cluster comes to be, and how a node comes into one that is.
 //!
-//! Owns the steps of a node that is in no cluster. Invariant: a node whose log is not empty has a formation and never changes it.
+//! Owns the steps of a node that is in no cluster. `node/founding.rs` decides when it may found one. Invariant: a founder has the promise of
+//! every node that it can reach, and a member of a cluster gives none.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
 
+use super::rebase::Basis;
 use super::shared::Survival;
 use crate::consensus::error::Error;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{FormationId, NodeId, Placement};
+use crate::keyspace::Keyspace;
 
 /// How long one call of a formation may take.
 const CALL_MAX: Duration = Duration::from_secs(2);
@@ -32,7 +35,7 @@ pub(crate) async fn form_alone(shared: &Survival) -> Result<(), Error> {
     if shared.is_formed() {
         return Ok(());
     }
-    let formation = FormationId::first(shared.draw());
+    let formation = shared.new_formation();
     let members = BTreeMap::from([(shared.node, shared.placement.clone())]);
     initialize(shared, formation, members).await
 }
@@ -49,6 +52,50 @@ async fn initialize(
     shared.raft().initialize(members).await.map_err(|error| Error::Fatal(error.to_string()))?;
     tracing::info!(%formation, voters = count, "formed a cluster");
     Ok(())
+}
+
+/// Forms a cluster of this node alone that begins with a state, which stands at an index.
+pub(crate) async fn begin_with(
+    shared: &Survival,
+    formation: FormationId,
+    (index, keyspace): (u64, Keyspace),
+) -> Result<(), Error> {
+    // No log has opened a session before index 2: this is the file of a Redis.
+    if index <= 1 {
+        shared.features.found();
+    }
+    shared.rebase(Basis::given(shared.node, index, keyspace), formation).await?;
+    shared.tell_terms();
+    tracing::info!(%formation, index, "formed a cluster with the state of a backup");
+    Ok(())
+}
+
+/// Founds a cluster in which this node votes alone at first, if all `others` promise. It begins with the state of a formation that
+/// this node has left, or else with what `stored` gives.
+pub(crate) async fn found(
+    shared: &Survival,
+    others: &[Candidate],
+    stored: impl Future<Output = Result<Option<(u64, Keyspace)>, Error>>,
+) -> Result<(), Error> {
+    let is_free = shared.first_promise.holder().is_none_or(|holder| holder == shared.node);
+    if !is_free || shared.is_formed() {
+        return Ok(());
+    }
+    let own = BTreeMap::from([(shared.node, shared.placement.clone())]);
+    let Some(formation) = gather_promises(shared, others, &own).await else { return Ok(()) };
+    let state = if shared.state.awaited_snapshot().is_some() {
+        let mut keyspace = shared.state.with(Keyspace::fork);
+        // The next sessions get higher numbers than these.
+        let index = keyspace.sessions().keys().last().map_or(2, |last| last.0.max(2));
+        keyspace.end_all_sessions();
+        Some((index, keyspace))
+    } else {
+        stored.await?
+    };
+    match state {
+        Some(state) => begin_with(shared, formation, state).await,
+        None => initialize(shared, formation, own).await,
+    }
 }
 
 /// Another node that is alive, as gossip tells.
@@ -72,11 +119,12 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
     }
     // Nodes of an older epoch may not have noticed yet that the cluster went on; there is no way back to them.
     let own = shared.links.formation();
-    let formed = others.iter().filter_map(|other| Some((other, other.formation?)));
-    let formed = formed.filter(|(_, formation)| !own.follows(*formation));
-    let formed = formed.max_by_key(|(_, formation)| (*formation == own, formation.epoch));
-    if let Some((member, formation)) = formed {
-        join(shared, others, member, formation).await;
+    let formed = others.iter().filter_map(|other| other.formation);
+    let is_open = |it: FormationId| it == own || !own.succeeds(it) && !shared.splits.has_left(it);
+    let formed = formed.filter(|formation| is_open(*formation));
+    let formed = formed.max_by_key(|formation| (*formation == own, formation.rank()));
+    if let Some(formation) = formed {
+        join(shared, others, formation).await;
         meet(shared, others);
         return;
     }
@@ -92,62 +140,57 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
     let is_first = waiting.keys().next() == Some(&shared.node);
     let is_free = shared.first_promise.holder().is_none_or(|holder| holder == shared.node);
     if waiting.len() >= expect.nodes && is_first && is_free && !shared.is_formed() {
-        let members = waiting.into_iter().take(expect.nodes.max(1)).collect();
-        initiate(shared, members, expect.voters.max(1)).await;
-    }
-}
-
-/// Asks everybody for his promise, and forms the cluster if all give it.
-async fn initiate(shared: &Survival, members: BTreeMap<NodeId, Placement>, voters: usize) {
-    let formation = FormationId::first(shared.draw());
-    let own = shared.first_promise.promise(shared, shared.node, formation);
-    if !matches!(own, Answer::Done) {
-        return;
-    }
-    let initiator = shared.node;
-    let others = || members.iter().filter(|(id, _)| **id != shared.node);
-    let ask = |(id, placement): (&NodeId, &Placement)| {
-        let peer = shared.links.peer(*id, placement);
-        async move {
-            let settings = Box::new(*shared.state.followed.borrow());
-            let call = Call::Found { initiator, formation, settings };
-            let mut answer = shared.links.call_unformed(&peer, &call, CALL_MAX).await;
-            if !shared.links.knows_levels(&peer) {
-                let call = Call::Promise { initiator, formation };
-                answer = shared.links.call_unformed(&peer, &call, CALL_MAX).await;
-            }
-            matches!(answer, Ok(Answer::Done))
-        }
-    };
-    let promised = join_all(others().map(ask)).await;
-    if promised.iter().all(|promised| *promised) {
-        let voters = members.into_iter().take(voters).collect();
+        let members: BTreeMap<_, _> = waiting.into_iter().take(expect.nodes.max(1)).collect();
+        let Some(formation) = gather_promises(shared, others, &members).await else { return };
+        let voters = members.into_iter().take(expect.voters.max(1)).collect();
         if let Err(error) = initialize(shared, formation, voters).await {
             tracing::error!(%error, "could not form a cluster");
         }
-        return;
+    }
+}
+
+/// Asks all `others` for their promise. Gives the formation if none refuses, and the `needed` ones have all answered.
+async fn gather_promises(
+    shared: &Survival,
+    others: &[Candidate],
+    needed: &BTreeMap<NodeId, Placement>,
+) -> Option<FormationId> {
+    let (initiator, formation) = (shared.node, shared.new_formation());
+    if !matches!(shared.first_promise.promise(shared, initiator, formation), Answer::Done) {
+        return None;
+    }
+    let ask = async |other: &Candidate| {
+        let peer = shared.links.peer(other.node, &other.placement);
+        let settings = Box::new(*shared.state.followed.borrow());
+        let call = Call::Found { initiator, formation, settings };
+        let mut answer = shared.links.call_unformed(&peer, &call, CALL_MAX).await;
+        if !shared.links.knows_levels(&peer) {
+            let call = Call::Promise { initiator, formation };
+            answer = shared.links.call_unformed(&peer, &call, CALL_MAX).await;
+        }
+        // One that cannot be reached from here must not keep the fleet from starting.
+        answer.map_or(!needed.contains_key(&other.node), |it| matches!(it, Answer::Done))
+    };
+    if join_all(others.iter().map(ask)).await.into_iter().all(|is_promised| is_promised) {
+        return Some(formation);
     }
     tracing::info!(%formation, "not everybody promised; trying again");
-    let withdraw = |(id, placement): (&NodeId, &Placement)| {
-        let peer = shared.links.peer(*id, placement);
-        async move {
-            let call = Call::Withdraw { formation };
-            shared.links.call_unformed(&peer, &call, CALL_MAX).await.is_ok()
-        }
+    let withdraw = async |other: &Candidate| {
+        let (peer, call) =
+            (shared.links.peer(other.node, &other.placement), Call::Withdraw { formation });
+        shared.links.call_unformed(&peer, &call, CALL_MAX).await.is_ok()
     };
-    join_all(others().map(withdraw)).await;
+    join_all(others.iter().map(withdraw)).await;
     shared.first_promise.withdraw(shared, formation);
+    // Two founders that have refused each other must not meet again at once.
+    tokio::time::sleep(Duration::from_millis(shared.draw() % 300)).await;
+    None
 }
 
 /// Takes the formation of a cluster that there is, so that this node follows it; see `follow`.
-async fn join(shared: &Survival, others: &[Candidate], member: &Candidate, formation: FormationId) {
-    let address = member.placement.address;
-    if shared.is_formed() && !shared.links.is_formation(formation) {
-        let own = shared.links.formation();
-        tracing::error!(%own, other = %formation, %address, "met another cluster of the same name; staying apart");
-        return;
-    }
-    if shared.links.is_formation(formation) {
+async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
+    // `split` sees to a node that has a log.
+    if shared.is_formed() || shared.links.is_formation(formation) {
         return;
     }
     let members = others.iter().filter(|other| other.formation == Some(formation));

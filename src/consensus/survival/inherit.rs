@@ -8,11 +8,10 @@ use std::sync::Arc;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::storage::RaftLogReader;
-use openraft::vote::RaftLeaderId;
 
 use super::rebase::Basis;
 use super::shared::Survival;
-use crate::consensus::replica::raft::{LogEntry, LogId, Types};
+use crate::consensus::replica::raft::{LogEntry, foreign_id};
 use crate::consensus::replica::recorder::{Inherited, Reach};
 use crate::ids::NodeId;
 use crate::keyspace::Keyspace;
@@ -22,11 +21,6 @@ impl Basis {
     pub(crate) fn given(node: NodeId, index: u64, keyspace: Keyspace) -> Self {
         Self::Given { last: foreign_id(node, index), keyspace: Box::new(keyspace) }
     }
-}
-
-/// The id of an entry that no leader of this cluster has written.
-pub(crate) fn foreign_id(node: NodeId, index: u64) -> LogId {
-    LogId::new(<Types as openraft::RaftTypeConfig>::LeaderId::new(0, node).to_committed(), index)
 }
 
 /// Gives the newest state that this node can get, and its epoch. An error says what keeps it from knowing that.

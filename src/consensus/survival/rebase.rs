@@ -12,10 +12,12 @@ use openraft::storage::{RaftLogReader, RaftLogStorage};
 
 use super::arbiter::has_all_of_two;
 use super::shared::Survival;
+use super::split::Fork;
 use crate::consensus::error::Error;
 use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::machine;
 use crate::consensus::replica::raft::{LogId, Membership, SnapshotMeta, StoredMembership, Vote};
+use crate::consensus::replica::settings::Followed;
 use crate::consensus::replica::witness::Seen;
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
@@ -36,6 +38,8 @@ impl Survival {
     pub(crate) async fn rebase(&self, basis: Basis, formation: FormationId) -> Result<(), Error> {
         let change = async || {
             let term = self.stop_engine().await;
+            self.note_fork(formation);
+            self.splits.note_left(self.links.formation());
             self.begin_anew(term, basis, formation).await
         };
         self.replace(|_| true, change).await?;
@@ -58,6 +62,7 @@ impl Survival {
             tokio::time::sleep_until(self.gate.close()).await;
             is_taken = self.has_all_of_two_in_log(other).await? && self.claim(other, formation);
             if is_taken {
+                self.splits.note_left(self.links.formation());
                 return self.begin_anew(term, Basis::Own, formation).await;
             }
             // The engine starts again on what it had.
@@ -160,14 +165,46 @@ impl Survival {
     pub(crate) async fn abandon(&self, formation: FormationId) -> Result<(), Error> {
         let change = async || {
             self.stop_engine().await;
-            self.log.clear();
-            self.state.forget_position();
-            self.first_promise.forget();
+            self.note_fork(formation);
+            self.forget_formation(0);
             self.links.set_formation(formation);
             Ok(())
         };
         // Several tell of it at once; what this node has got of it since stays.
-        self.replace(|before| formation.follows(before), change).await
+        let is_due = |before| formation.follows(before) && !self.splits.has_left(formation);
+        self.replace(is_due, change).await
+    }
+
+    /// The same for another cluster, which has let this node in from an index on. Tells whether this node was still in `before`.
+    pub(crate) async fn yield_to(
+        &self,
+        before: FormationId,
+        formation: FormationId,
+        (index, settings, fork): (u64, Followed, Option<Fork>),
+    ) -> Result<bool, Error> {
+        let mut is_done = false;
+        let change = async || {
+            self.stop_engine().await;
+            // This node may have promised a lease to the leader that it leaves. It votes there no more, so that holds.
+            self.bring_along(formation, fork);
+            self.forget_formation(index);
+            self.state.time.forget();
+            self.upstream.forget_known();
+            self.enter_from(formation, settings, index);
+            is_done = true;
+            Ok(())
+        };
+        self.replace(|now| now == before && !self.log.is_durable(), change).await?;
+        Ok(is_done)
+    }
+
+    /// Empties the log, and waits for a snapshot that stands at `index` or later. There is no engine.
+    fn forget_formation(&self, index: u64) {
+        self.splits.note_left(self.links.formation());
+        self.state.await_snapshot(index);
+        self.log.clear();
+        self.state.forget_position();
+        self.first_promise.forget();
     }
 
     /// Changes what the engine stands on while there is none, and starts the next. Does nothing if that is not due any more in

@@ -1,4 +1,4 @@
-//! Brings a cluster back whose majority is gone, where locks prove the deaths; and lets the nodes of an older epoch follow.
+//! Brings a cluster back whose majority is gone, where the deaths are proven or the operator has allowed it; and lets the nodes of an older epoch follow.
 //!
 //! Owns the task that looks and acts. The judgement is in `arbiter`, the talk among survivors in `survey`, the step into the next
 //! formation in `reform` and `takeover`. Invariant: while there is a leader with a quorum, nothing is changed.
@@ -17,12 +17,18 @@ use super::silence::LOOK;
 use super::survey::ask;
 use super::takeover;
 use crate::consensus::replica::engine::Phase;
-use crate::consensus::replica::wire::Call;
+use crate::consensus::replica::wire::{Answer, Call};
+use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId};
 use crate::time::beat;
 
 /// How often a cluster is looked at that has a leader with a quorum, unless somebody dies.
 const CALM: Duration = Duration::from_millis(100);
+
+/// For how long a node that may branch off waits for entries that it was told of. Their source may be dead.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+/// How long a node may take to continue with a journal, before it is asked again.
+const SUCCEED_MAX: Duration = Duration::from_secs(2);
 
 /// After how long a journal is read again that could not be read.
 const READ_AGAIN: Duration = Duration::from_secs(2);
@@ -73,7 +79,10 @@ async fn step(shared: &Arc<Survival>) {
     // The voters that a node knows of which has yet to catch up are those of the past.
     let furthest = shared.upstream.furthest(shared.links.formation());
     let last = view.last.map_or(0, |id| id.index());
-    if last < furthest {
+    if last < furthest && !view.has_quorum() {
+        loss.lose();
+    }
+    if last < furthest && !view.is_overdue() && !(view.may_branch && view.silence > CATCH_UP_MAX) {
         return loss.halt(format!("this node has {last} of {furthest} committed entries"));
     }
     // Beyond what one that is dead may have begun alone.
@@ -90,7 +99,7 @@ async fn step(shared: &Arc<Survival>) {
         Action::Await(node) => {
             loss.halt(format!("the majority is dead; node {node} has more, and is waited for"));
         }
-        Action::Collect(nodes) => collect(shared, before, &nodes).await,
+        Action::Collect(nodes) => collect(shared, next_of(shared, &view, before), &nodes).await,
         Action::Reform => go_on(shared, &view, before).await,
         Action::TakeOver(other) => takeover::take_over(shared, other).await,
         Action::Follow(claim) => {
@@ -100,19 +109,38 @@ async fn step(shared: &Arc<Survival>) {
     }
 }
 
+/// The formation that this node has asked the others to follow, or a new one if that does not fit what it knows now.
+fn next_of(shared: &Survival, view: &View, before: FormationId) -> FormationId {
+    let branches = view.is_in_doubt();
+    let fits = |held: &FormationId| held.follows(before) && held.succeeds(before) != branches;
+    shared.yield_promise.next_of(shared.node).filter(fits).unwrap_or_else(|| match branches {
+        true => before.branch_off(view.answering().count().saturating_add(1), shared.draw()),
+        false => before.next(shared.draw()),
+    })
+}
+
 /// Forms the cluster anew, with the newest state that there is.
 async fn go_on(shared: &Arc<Survival>, view: &View, before: FormationId) {
-    let newest = if view.may_dead_have_more() {
-        inherit::newest(shared).await
-    } else {
-        Ok((Basis::Own, before.epoch))
-    };
+    let may_miss = view.may_dead_have_more() || view.is_in_doubt();
+    if may_miss && !is_newest_here(shared, view, before).await {
+        return;
+    }
+    let newest =
+        if may_miss { inherit::newest(shared).await } else { Ok((Basis::Own, before.epoch)) };
     match newest {
         Ok((basis, epoch)) => {
             let (dead, voters) = (view.dead().len(), view.voters().len());
-            let origin = format!("{dead} of {voters} voters were proven dead");
+            let origin = if view.has_quorum() {
+                format!(
+                    "no majority of the {voters} voters was heard for {} s, and lost_majority is continue",
+                    view.silence.as_secs()
+                )
+            } else {
+                format!("{dead} of {voters} voters were proven dead")
+            };
+            // An inherited journal may be of a later epoch than the one that was promised.
             let before = FormationId { epoch: epoch.max(before.epoch), ..before };
-            reform(shared, basis, before, origin).await;
+            reform(shared, basis, next_of(shared, view, before), origin).await;
         }
         Err(why) => {
             shared.loss.halt(format!("the majority is dead, and {why}"));
@@ -121,14 +149,49 @@ async fn go_on(shared: &Arc<Survival>, view: &View, before: FormationId) {
     }
 }
 
+/// Tells whether no other machine has a journal with more than this one has. If one has, a node there is told to continue.
+async fn is_newest_here(shared: &Survival, view: &View, before: FormationId) -> bool {
+    let answers = shared.proofs.answers().into_iter();
+    let elsewhere = answers.filter(|(node, report)| {
+        report.formation == Some(shared.links.formation())
+            && shared.links.host.evidence(*node) == Evidence::Unknown
+    });
+    let best = elsewhere.filter_map(|(node, report)| Some((report.journal?, node))).max();
+    // One that was told may have done it, though its answer is lost.
+    let told = *shared.proofs.successor.lock();
+    let told = told.filter(|node| !shared.proofs.is_dead(*node) && !view.is_overdue());
+    if best.is_none() && told.is_none() {
+        return true;
+    }
+    let own = (shared.links.formation().epoch, view.last.map_or(0, |id| id.index()));
+    let beyond = shared.left_behind().await.map_or(own, |journal| journal.max(own));
+    let best = best.filter(|(journal, _)| *journal > beyond).map(|(_, node)| node);
+    let Some((node, placement)) = told.or(best).and_then(|it| Some((it, shared.placement_of(it)?)))
+    else {
+        return true;
+    };
+    *shared.proofs.successor.lock() = Some(node);
+    shared.loss.halt(format!("the majority is dead, and node {node} continues with its journal; if that node is gone, run `quorate recover`"));
+    let next = next_of(shared, view, before);
+    // Its word that the cluster goes on counts as that of a node which has this one's promise.
+    let _promised = shared.yield_promise.promise(&shared.links.host, shared.node, next);
+    let peer = shared.links.peer(node, &placement);
+    match shared.links.call(&peer, &Call::Succeed { next, beyond }, SUCCEED_MAX).await {
+        Ok(Answer::NothingMore) => {
+            *shared.proofs.successor.lock() = None;
+            shared.proofs.forget_journal(node);
+        }
+        _ => sleep(CALM).await,
+    }
+    false
+}
+
 fn is_caught_up(shared: &Survival) -> bool {
     shared.log.last_index() >= shared.upstream.furthest(shared.links.formation())
 }
 
-async fn collect(shared: &Survival, before: FormationId, nodes: &[NodeId]) {
+async fn collect(shared: &Survival, next: FormationId, nodes: &[NodeId]) {
     let loss = &shared.loss;
-    let held = shared.yield_promise.next_of(shared.node);
-    let next = held.unwrap_or_else(|| before.next(shared.draw()));
     if shared.yield_promise.promise(&shared.links.host, shared.node, next).is_ok() {
         let call = Call::Yield { to: shared.node, next };
         loss.note(ask(shared, nodes, &call).await);

@@ -3,6 +3,7 @@
 //! Owns telling the others, and the operator's word. When it is due, `arbiter` decides; the change of the engine is in `rebase`.
 //! Invariant: a node that keeps its data on disk never gives them up by itself.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use super::arbiter::Told;
@@ -10,7 +11,7 @@ use super::formation::{self, Candidate};
 use super::inherit;
 use super::rebase::Basis;
 use super::shared::Survival;
-use super::survey::{CALL_MAX, ask};
+use super::survey::ask;
 use crate::consensus::error::Error;
 use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::wire::{Answer, Call};
@@ -21,13 +22,10 @@ use crate::ids::{FormationId, NodeId, Placement};
 pub(crate) async fn reform(
     shared: &Arc<Survival>,
     basis: Basis,
-    before: FormationId,
+    next: FormationId,
     origin: String,
 ) {
-    let held = shared.yield_promise.next_of(shared.node);
-    // An inherited journal may be of a later epoch than the one that was promised.
-    let next =
-        held.filter(|held| held.follows(before)).unwrap_or_else(|| before.next(shared.draw()));
+    let before = shared.links.formation();
     tracing::warn!(%before, %next, reason = origin, "forming the cluster anew from this node");
     if let Err(error) = shared.rebase(basis, next).await {
         tracing::error!(%error, "could not form the cluster anew");
@@ -46,15 +44,17 @@ pub(crate) fn reformed_here(shared: &Arc<Survival>, next: FormationId, origin: S
 fn tell_reformed(shared: &Arc<Survival>, next: FormationId) {
     let sessions = shared.state.sessions().borrow().clone();
     let is_dead = |id| matches!(shared.links.host.evidence(id), Evidence::Dead { .. });
-    let others = sessions.into_values().filter(|peer| peer.node != shared.node);
-    for other in others.filter(|peer| !is_dead(peer.node)) {
+    let mut others: BTreeMap<_, _> =
+        sessions.into_values().map(|it| (it.node, it.placement)).collect();
+    others.extend(shared.living.lock().iter().map(|it| (it.node, it.placement.clone())));
+    for (other, its) in others.into_iter().filter(|(id, _)| *id != shared.node && !is_dead(*id)) {
         let shared = Arc::clone(shared);
         let (node, placement) = (shared.node, shared.placement.clone());
         let call = Call::Reformed { formation: next, node, placement };
         tokio::spawn(async move {
-            let peer = shared.links.peer(other.node, &other.placement);
+            let peer = shared.links.peer(other, &its);
             // Whoever misses it learns it by gossip.
-            let _answer = shared.links.call(&peer, &call, CALL_MAX).await;
+            let _answer = shared.links.call(&peer, &call, shared.call_max()).await;
         });
     }
 }
@@ -68,7 +68,9 @@ pub(crate) fn reformed(
 ) -> Answer {
     let own = shared.links.formation();
     let promised = shared.yield_promise.is_for(formation);
-    if !formation.follows(own) || (shared.is_led() && !promised) {
+    // On another branch, what this node has may be missing: `split` carries it over.
+    let has_all = formation.succeeds(own) && !shared.is_led();
+    if !formation.follows(own) || !(promised || has_all) {
         return Answer::Refused { reason: format!("in formation {own}") };
     }
     let shared = Arc::clone(shared);
@@ -84,7 +86,7 @@ pub(crate) fn reformed(
 /// what becomes of them.
 pub(crate) async fn follow(shared: &Survival, next: FormationId) {
     let before = shared.links.formation();
-    if !next.follows(before) {
+    if !next.follows(before) || shared.splits.has_left(next) {
         return;
     }
     if shared.log.is_durable() {
@@ -101,6 +103,37 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId) {
     }
     shared.links.host.settle(before);
     shared.begin_anew_as(None);
+}
+
+/// Continues as `next` with the journal of a dead process of this machine, if that ends behind `beyond`. The survivor that asks has
+/// the promises of all, and waits for the answer.
+pub(crate) async fn succeed(
+    shared: Arc<Survival>,
+    next: FormationId,
+    beyond: (u64, u64),
+) -> Answer {
+    let Ok(_turn) = shared.proofs.succeeding.try_lock() else {
+        return Answer::Refused { reason: "reading the journal".to_owned() };
+    };
+    if shared.is_led() || !next.follows(shared.links.formation()) {
+        return Answer::Refused { reason: "in a formation that goes on".to_owned() };
+    }
+    if shared.log.is_durable()
+        || !shared.own.conduct.may_vote
+        || shared.left_behind().await <= Some(beyond)
+    {
+        return Answer::NothingMore;
+    }
+    match inherit::newest(&shared).await {
+        Ok((basis @ Basis::Given { .. }, epoch)) => {
+            let next = FormationId { epoch: next.epoch.max(epoch.saturating_add(1)), ..next };
+            let origin = "the majority was proven dead, and had left a journal here".to_owned();
+            reform(&shared, basis, next, origin).await;
+            Answer::Done
+        }
+        Ok((Basis::Own, _)) => Answer::NothingMore,
+        Err(reason) => Answer::Refused { reason },
+    }
 }
 
 /// What was done at an operator's word.

@@ -1,30 +1,58 @@
 //! Takes new heartbeat and election times into the engine, which reads them only at its start.
 //!
-//! Owns when this node starts its engine again for that. Invariant: the leader is the last, and hands over first, so writes wait for
+//! Owns the round trip that the times allow for, and when this node starts its engine again. Invariant: the leader is the last, and hands over first, so writes wait for
 //! one planned change of leader at most. `replica/restart.rs` keeps the promises of the engine before.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::sleep;
+use tokio::time::{Instant, sleep};
 
 use super::shared::Survival;
+use crate::consensus::config::{Timing, heartbeat_over};
+use crate::consensus::replica::peers::SAMPLE;
 use crate::consensus::replica::restart::PROMISE_MAX;
 use crate::consensus::voters::manager::hand_over;
+use crate::time::beat;
 
 /// How long the leader leaves the followers to start their engines again.
 const RESTART: Duration = Duration::from_millis(100);
 
+/// For how long shorter times must have been enough before they are taken.
+const SHORTER_AFTER: Duration = Duration::from_secs(20);
+
 /// Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
     let mut changes = shared.state.followed.subscribe();
+    let mut samples = beat::every(SAMPLE);
+    let mut needed = Instant::now();
     loop {
         if !shared.engines.timing().is_for_engine(&shared.timing()) {
             retime(&shared).await;
         }
-        if changes.changed().await.is_err() {
-            return;
+        tokio::select! {
+            changed = changes.changed() => if changed.is_err() { return },
+            _ = samples.tick() => measure(&shared, &mut needed),
         }
+    }
+}
+
+/// Allows for the round trip to the furthest member of the Raft group. `needed` is when the present allowance was last needed.
+fn measure(shared: &Survival, needed: &mut Instant) {
+    let peers = &shared.links.peers;
+    peers.sample(shared.links.transport.round_trips());
+    let membership = shared.membership();
+    let furthest = membership.nodes().map(|(node, _)| peers.round_trip(*node)).max();
+    let furthest = furthest.unwrap_or_default();
+    let (now, before) =
+        (heartbeat_over(furthest), heartbeat_over(*shared.state.round_trip.borrow()));
+    if now >= before {
+        *needed = Instant::now();
+    }
+    if now > before || now < before && needed.elapsed() > SHORTER_AFTER {
+        shared.state.round_trip.send_replace(furthest);
+        let Timing { heartbeat, election_min, election_max, .. } = shared.timing();
+        tracing::info!(round_trip = ?furthest, ?heartbeat, ?election_min, ?election_max, "the times follow the distance to the voters");
     }
 }
 

@@ -6,12 +6,16 @@ use std::collections::BTreeSet;
 use std::ops::Deref;
 use std::sync::Arc;
 
+use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::first_promise::FirstPromise;
+use super::formation::Candidate;
 use super::loss::MajorityLoss;
+use super::proof::Proofs;
+use super::split::Splits;
 use crate::consensus::voters::shared::Voters;
-use crate::ids::NodeId;
+use crate::ids::{FormationId, NodeId};
 
 /// What the tasks of this room share, over that of the voters.
 pub(crate) struct Survival {
@@ -20,6 +24,10 @@ pub(crate) struct Survival {
     pub(crate) loss: MajorityLoss,
     /// The nodes whose locks show that their processes have ended, while their sessions are open still.
     pub(crate) dead: watch::Sender<BTreeSet<NodeId>>,
+    /// The other nodes that gossip believes to be alive.
+    pub(crate) living: Mutex<Vec<Candidate>>,
+    pub(crate) proofs: Proofs,
+    pub(crate) splits: Splits,
 }
 
 impl Deref for Survival {
@@ -33,12 +41,25 @@ impl Deref for Survival {
 impl Survival {
     pub(crate) fn new(below: Arc<Voters>) -> Self {
         let (first_promise, loss) = (FirstPromise::default(), MajorityLoss::default());
-        Self { below, first_promise, loss, dead: watch::Sender::default() }
+        let (living, proofs, splits) = Default::default();
+        Self { below, first_promise, loss, dead: watch::Sender::default(), living, proofs, splits }
+    }
+
+    /// Names a cluster that is founded now.
+    pub(crate) fn new_formation(&self) -> FormationId {
+        FormationId::founded(self.clock.now().as_millis(), self.draw())
+    }
+
+    /// Tells whether this node has applied the opening of its own session in its formation.
+    pub(crate) fn is_current(&self) -> bool {
+        let own = self.state.pending.session();
+        self.is_member() && own.is_some_and(|own| self.state.is_open(own))
     }
 
     /// Notes that this node has come into another formation, and why that was formed if this node did it.
     pub(crate) fn begin_anew_as(&self, origin: Option<String>) {
         self.loss.done(origin);
+        self.proofs.forget_answers();
         self.contact.renew();
         self.yield_promise.forget();
     }

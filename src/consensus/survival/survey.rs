@@ -10,14 +10,25 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::arbiter::{Other, Told, View};
+use super::probe::Report;
 use super::shared::Survival;
 use crate::consensus::replica::wire::{Answer, Call};
+use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId};
 
-/// How long one question among survivors may take.
-pub(crate) const CALL_MAX: Duration = Duration::from_millis(300);
+/// How long one question among survivors may take at least.
+const CALL_MAX: Duration = Duration::from_millis(300);
+/// For how long the proofs must have stood before survivors branch off. Those who brought them tell of other nodes meanwhile.
+const PROOF_AGE: Duration = Duration::from_secs(2);
 
 impl Survival {
+    /// How long one question among survivors may take.
+    pub(crate) fn call_max(&self) -> Duration {
+        let living = self.living.lock();
+        let furthest = living.iter().map(|it| self.links.peers.round_trip(it.node)).max();
+        CALL_MAX + furthest.unwrap_or_default() * 2
+    }
+
     /// Looks at everybody.
     pub(crate) async fn view(&self) -> View {
         let membership = self.membership();
@@ -25,19 +36,39 @@ impl Survival {
         let voters = configurations.iter().flatten().copied();
         let peers = self.state.sessions();
         let with_session: Vec<_> = peers.borrow().values().map(|peer| peer.node).collect();
-        let all: BTreeSet<_> = voters.chain(with_session).filter(|id| *id != self.node).collect();
-        let own = self.state.pending.session();
-        let is_current = own.is_some_and(|own| peers.borrow().contains_key(&own));
-        let is_led = self.is_led();
+        let known: BTreeSet<_> = voters.chain(with_session).collect();
+        let (is_current, is_led) = (self.is_current(), self.is_led());
         let last = self.last_log_id().await;
-        let other = |id: NodeId| {
-            let evidence = self.links.host.evidence(id);
-            let is_in_memory = !is_led && self.links.host.is_in_memory(id);
-            (id, Other { evidence, told: self.loss.told(id), is_in_memory })
+        let (formation, mut answers) = (self.links.formation(), self.proofs.answers());
+        let is_apart = |it: &Report| it.formation != Some(formation);
+        let is_other_led = answers.values().any(|it| is_apart(it) && it.leader.is_some());
+        let away: BTreeSet<_> =
+            answers.iter().filter(|(_, it)| is_apart(it)).map(|(id, _)| *id).collect();
+        answers.retain(|_, it| !is_apart(it));
+        let mut has_far_proof = false;
+        let other = |id: &NodeId| {
+            let (mut evidence, report) = (self.links.host.evidence(*id), answers.get(id));
+            if evidence == Evidence::Unknown && self.proofs.is_dead(*id) {
+                (evidence, has_far_proof) = (Evidence::Dead { is_durable: false }, true);
+            }
+            let is_here = evidence == Evidence::Alive && !away.contains(id);
+            let other = Other {
+                evidence,
+                told: self.loss.told(*id),
+                is_in_memory: !is_led && self.links.host.is_in_memory(*id),
+                is_known: known.contains(id),
+                is_probed: report.is_some(),
+                is_current: report.is_none_or(|it| it.is_current),
+                may_continue: report
+                    .map_or(is_here && self.links.peers.may_vote(*id), |it| it.may_vote),
+            };
+            (*id, other)
         };
-        let others = all.into_iter().map(other).collect();
+        let all = known.iter().chain(answers.keys()).filter(|id| **id != self.node);
+        let others = all.map(other).collect();
         let lost = self.loss.lost().unwrap_or_else(Instant::now);
         let apart = self.contact.led().map(|at| lost.saturating_duration_since(at));
+        let conduct = self.own.conduct;
         View {
             node: self.node,
             configurations,
@@ -50,6 +81,11 @@ impl Survival {
             silence: Duration::ZERO,
             silence_max: self.timing().session_timeout,
             claim: None,
+            may_vote: conduct.may_vote,
+            may_branch: (conduct.is_fleet || has_far_proof) && lost.elapsed() >= PROOF_AGE,
+            continue_after: conduct.continue_after,
+            is_pinned: !is_led && self.is_pinned(),
+            is_other_led,
         }
     }
 }
@@ -61,7 +97,7 @@ pub(crate) async fn ask(shared: &Survival, nodes: &[NodeId], call: &Call) -> Vec
             return (*node, Told::Silent);
         };
         let peer = shared.links.peer(*node, &placement);
-        let told = match shared.links.call(&peer, call, CALL_MAX).await {
+        let told = match shared.links.call(&peer, call, shared.call_max()).await {
             Ok(Answer::Surveyed { is_led: true, .. }) => Told::Led,
             Ok(Answer::Surveyed { is_promised: true, last, .. }) => Told::Promised { last },
             Ok(Answer::Surveyed { last, .. }) => Told::Free { last },
@@ -80,6 +116,9 @@ pub(crate) async fn survey(shared: &Survival, promise: Option<(NodeId, Formation
     if let Some((to, next)) = promise.filter(|_| !is_led) {
         if !next.follows(shared.links.formation()) {
             return Answer::Refused { reason: format!("{next} does not follow") };
+        }
+        if shared.log.is_durable() && !next.succeeds(shared.links.formation()) {
+            return Answer::Refused { reason: "this node has a data folder".to_owned() };
         }
         if let Err(taker) = shared.yield_promise.promise(&shared.links.host, to, next) {
             return Answer::Refused { reason: format!("promised to node {taker}") };

@@ -12,7 +12,15 @@ const DAY: Duration = LEVEL_WAIT;
 fn own(supported: Level) -> Own {
     let capacity = Capacity { value_max: 31 << 20, state_max: u64::MAX };
     let (configured, wait) = (Settings::default(), Duration::from_secs(20));
-    Own { configured, capacity, budget: Budget::default(), supported, allowed: Level::NEWEST, wait }
+    Own {
+        configured,
+        capacity,
+        budget: Budget::default(),
+        supported,
+        allowed: Level::NEWEST,
+        wait,
+        conduct: Conduct::default(),
+    }
 }
 
 fn configured(setting: Setting, text: &str) -> Own {

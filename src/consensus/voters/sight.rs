@@ -13,6 +13,7 @@ use tokio::time::Instant;
 use super::memory::Inner;
 use super::plan::{Decision, Standing, View, plan};
 use super::shared::Voters;
+use crate::consensus::replica::peers::REGION;
 use crate::consensus::replica::raft::{LogId, Membership, Types};
 use crate::consensus::replica::state::SessionPeers;
 use crate::ids::{NodeId, Placement, SessionId};
@@ -108,7 +109,8 @@ fn view(
     }
     term.far.retain(|id, _| nodes.contains_key(id));
     term.strangers.retain(|id, _| nodes.contains_key(id));
-    Some(View {
+    note_traits(shared, &mut nodes, membership);
+    let mut view = View {
         leader: shared.node,
         configs: membership.get_joint_config().clone(),
         learners,
@@ -116,7 +118,45 @@ fn view(
         nodes,
         target: shared.voting().target,
         replace_after: shared.voting().replace_after,
-    })
+    };
+    if !view.candidates().is_empty() {
+        view.replace_after = shared.voting().replace_by_spare_after(&shared.timing());
+    }
+    if shared.own.conduct.grows_to_five && view.target == 3 && machines(shared, &view) >= 5 {
+        view.target = 5;
+    }
+    Some(view)
+}
+
+/// Notes who is far away, and who must not vote.
+fn note_traits(shared: &Voters, nodes: &mut BTreeMap<NodeId, Standing>, membership: &Membership) {
+    let peers = &shared.links.peers;
+    // A node that has just joined has measured nothing yet.
+    let distance = |id: &NodeId, node: &Standing| {
+        let told = peers.traits(*id).filter(|_| node.is_settled && node.silence < UNHEARD);
+        told.map(|traits| traits.distance)
+    };
+    let least = nodes.iter().filter_map(|(id, node)| distance(id, node)).min().unwrap_or_default();
+    for (id, node) in nodes {
+        node.is_far = peers.is_far(*id);
+        node.is_outlying = distance(id, node).map_or(node.is_far, |own| own > least + REGION);
+        if !peers.may_vote(*id) {
+            node.is_slow = true;
+            if membership.voter_ids().any(|voter| voter == *id) {
+                node.leaving = node.leaving.or(Some(Duration::ZERO));
+            }
+        }
+    }
+}
+
+/// How many machines of the leader's region have a node that could vote.
+fn machines(shared: &Voters, view: &View) -> usize {
+    let may = |(id, node): &(&NodeId, &Standing)| {
+        let stays = node.session.is_some() && node.leaving.is_none();
+        stays && !node.is_far && shared.links.peers.may_vote(**id)
+    };
+    let hosts = view.nodes.iter().filter(may).map(|(_, node)| (&node.zone, &node.host));
+    hosts.collect::<BTreeSet<_>>().len()
 }
 
 /// See [`View::neighbours`]. The wait gives a restarted process the time to take the vote, and a calm cluster reads no file.

@@ -20,6 +20,9 @@ pub enum Error {
     /// A secret file that cannot be used.
     #[error("{0}")]
     Secret(String),
+    /// A URL that cannot be used. The text never has its secret.
+    #[error("QUORATE_URL: {0}")]
+    Url(String),
     /// What a room refuses in its own table; the text begins with the table's name.
     #[error("{0}")]
     Room(String),

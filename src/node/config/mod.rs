@@ -10,6 +10,7 @@ mod relations;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod url;
 
 use std::path::PathBuf;
 
@@ -20,7 +21,8 @@ pub use self::bridge::BridgeConfig;
 pub use self::error::Error;
 pub use self::password::Password;
 pub(super) use self::relations::FRAME_MARGIN;
-pub use self::tables::{ClusterConfig, NodeConfig};
+pub use self::tables::{ClusterConfig, LostMajority, NodeConfig};
+pub use self::url::Url;
 use super::bind::Bind;
 use crate::consensus;
 use crate::membership;

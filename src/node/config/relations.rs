@@ -4,7 +4,7 @@
 
 use bytesize::ByteSize;
 
-use super::{Error, File};
+use super::{Error, File, LostMajority};
 use crate::command::Level;
 
 /// What a frame holds beside the largest value: its key, its names and its numbers.
@@ -31,6 +31,7 @@ impl<R, H> File<R, H> {
     pub fn check(&self) -> Result<(), Error> {
         self.check_cluster()?;
         self.check_node()?;
+        self.check_fleet()?;
         self.check_bind()?;
         self.check_scripts()?;
         self.transport.check().map_err(|error| Error::Room(format!("transport: {error}")))?;
@@ -54,7 +55,9 @@ impl<R, H> File<R, H> {
         let cluster = &self.cluster;
         if self.node.restore.is_some() {
             for (other, is_given) in [
-                ("node.seeds", !self.node.seeds.is_empty()),
+                ("node.seeds", !self.node.seeds.is_empty() && cluster.bootstrap_expect > 0),
+                ("cluster.join_only", cluster.join_only),
+                ("node.vote = false", !self.node.vote),
                 ("cluster.bootstrap_expect", cluster.bootstrap_expect > 1),
             ] {
                 if is_given {
@@ -62,8 +65,8 @@ impl<R, H> File<R, H> {
                 }
             }
         }
-        if !(1..=NODES_MAX).contains(&cluster.bootstrap_expect) {
-            let allowed = "a number from 1 to 128";
+        if cluster.bootstrap_expect > NODES_MAX {
+            let allowed = "a number from 0 to 128";
             return Err(Error::range(
                 "cluster.bootstrap_expect",
                 cluster.bootstrap_expect,
@@ -77,6 +80,32 @@ impl<R, H> File<R, H> {
         if cluster.secret_file_previous.is_some() && !cluster.has_secret() {
             let (key, missing) = ("cluster.secret_file_previous", "cluster.secret_file");
             return Err(Error::Missing { key, missing });
+        }
+        Ok(())
+    }
+
+    fn check_fleet(&self) -> Result<(), Error> {
+        let (cluster, node) = (&self.cluster, &self.node);
+        for (key, is_given) in
+            [("cluster.join_only", cluster.join_only), ("node.vote = false", !node.vote)]
+        {
+            if is_given && node.seeds.is_empty() {
+                return Err(Error::Missing { key, missing: "node.seeds" });
+            }
+        }
+        if ![3, 5].contains(&cluster.voters_max) {
+            return Err(Error::range("cluster.voters_max", cluster.voters_max, "3 or 5"));
+        }
+        if cluster.lost_majority == LostMajority::Wait {
+            return Ok(());
+        }
+        if node.data_dir.is_some() {
+            return Err(Error::Both { one: "lost_majority = continue", other: "node.data_dir" });
+        }
+        let after = ("cluster.lost_majority_after", cluster.lost_majority_after);
+        let session = ("cluster.session_timeout", cluster.session_timeout);
+        if after.1 < session.1 {
+            return Err(Error::relation(after, "at least", session));
         }
         Ok(())
     }
@@ -115,7 +144,10 @@ impl<R, H> File<R, H> {
             let (key, missing) = ("cluster.bootstrap_expect", "cluster.secret_file");
             return Err(Error::Missing { key, missing });
         }
-        if node.listen.ip().is_unspecified() && node.advertise.is_none() {
+        if node.listen.ip().is_unspecified()
+            && node.advertise.is_none()
+            && cluster.bootstrap_expect > 0
+        {
             return Err(Error::Missing {
                 key: "node.listen on every address",
                 missing: "node.advertise",

@@ -15,6 +15,7 @@ use crate::command::settings::{Setting, Settings, nanoseconds};
 use crate::consensus::{LEVEL_WAIT, as_compared};
 use crate::ids::Label;
 use crate::keyspace::Flags;
+use crate::membership::Resolver;
 use crate::transport::Secret;
 
 /// `[cluster]`: what all nodes share. A node follows its cluster in what [`ClusterConfig::shared`] lists.
@@ -31,13 +32,23 @@ pub struct ClusterConfig {
     pub secret: Option<Secret>,
     /// A file with a second secret that is accepted too, while the secret of a running cluster is changed. Default none.
     pub secret_file_previous: Option<PathBuf>,
-    /// How many nodes the first formation waits for. Default 1: a node without seeds forms a cluster alone, a node
-    /// with seeds joins one. Raised: the first formation is safe against two halves that form apart, and needs that many nodes.
+    /// How many nodes the first formation waits for. Default 1: a node without seeds founds a cluster, a node with seeds joins one.
+    /// With 0, as a URL sets it, a node founds one when none of its seeds has one. Raised: nothing is served until that many have met.
     pub bootstrap_expect: u16,
+    /// Whether this node only joins, and never founds a cluster. Default false.
+    pub join_only: bool,
+    /// What survivors do when the majority is gone and nothing proves it dead. Default `wait`.
+    pub lost_majority: LostMajority,
+    /// After how long they continue, if they do. Default 10 s. Raised: a longer stop. Lowered: shorter cuts split the fleet.
+    #[serde(with = "crate::time::duration_text")]
+    pub lost_majority_after: Duration,
+    /// With 5 and `bootstrap_expect = 0`, five nodes vote in place of three while five machines of one region have a node. Default 5.
+    pub voters_max: u16,
     /// How many nodes shall vote, as soon as so many live: 1, 3 or 5. Default 3. Raised: more nodes may die at once, each write
     /// waits for more answers. Lowered: the reverse.
     pub voters_target: u16,
-    /// How long a voter may be silent until another node votes in its place. Default 10 s. Raised: a second death may come
+    /// How long a voter may be silent until another node votes in its place. Default 10 s, which means 3 s where a spare node lives.
+    /// Raised: a second death may come
     /// before the first is made good. Lowered: a voter that only stalls loses its vote, and votes move for nothing.
     #[serde(with = "crate::time::duration_text")]
     pub voter_replace_after: Duration,
@@ -77,6 +88,18 @@ pub struct ClusterConfig {
     pub played_level: Option<Level>,
 }
 
+/// What survivors do when the majority of the voters is gone and nothing proves it dead.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+#[non_exhaustive]
+pub enum LostMajority {
+    /// They refuse writes until the others are back, or an operator acts.
+    #[default]
+    Wait,
+    /// They go on after `lost_majority_after`. If the others live, both sides take writes until they meet again.
+    Continue,
+}
+
 impl Default for ClusterConfig {
     fn default() -> Self {
         Self {
@@ -85,6 +108,10 @@ impl Default for ClusterConfig {
             secret: None,
             secret_file_previous: None,
             bootstrap_expect: 1,
+            join_only: false,
+            lost_majority: LostMajority::Wait,
+            lost_majority_after: Duration::from_secs(10),
+            voters_max: 5,
             voters_target: 3,
             voter_replace_after: Duration::from_secs(10),
             heartbeat_interval: Duration::from_millis(50),
@@ -153,6 +180,12 @@ pub struct NodeConfig {
     pub data_dir: Option<PathBuf>,
     /// Addresses (`host:port`) of nodes to join through. Default none. Raised: the join survives the death of more of them.
     pub seeds: Vec<String>,
+    /// For simulations: resolves the names among the seeds.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub resolver: Option<Resolver>,
+    /// Whether this node may be given a vote. Default true. False suits processes that are far away, short-lived or often paused.
+    pub vote: bool,
     /// Which keyspace notifications this node gives its own listeners, in the letters of Redis. Default "": none. More letters:
     /// more work for each change of a key. `CONFIG SET notify-keyspace-events` changes it until the node stops.
     pub notify_keyspace_events: Flags,
@@ -182,6 +215,8 @@ impl Default for NodeConfig {
             advertise: None,
             data_dir: None,
             seeds: Vec::new(),
+            resolver: None,
+            vote: true,
             notify_keyspace_events: Flags::default(),
             lock_dir: None,
             restore: None,

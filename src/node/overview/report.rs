@@ -42,6 +42,7 @@ pub(super) struct Report {
     slow: Vec<Slow>,
     links: Vec<Link>,
     manager: Option<ManagerStatus>,
+    problems: Vec<String>,
     /// How many things it has noted in its history.
     happenings: u64,
 }
@@ -104,6 +105,7 @@ impl Node {
             slow: slow.collect(),
             links: status.lanes.iter().filter_map(Link::in_trouble).take(LINKS_MAX).collect(),
             manager: status.manager,
+            problems: status.problems,
             happenings: self.0.history.count() + self.0.consensus.decisions().len() as u64,
         }
     }

@@ -27,7 +27,7 @@ fn folder() -> (TempDir, PathBuf) {
 }
 
 fn place(folder: &Path) -> MeetingPlace {
-    MeetingPlace::open(folder, &"game".parse().unwrap()).unwrap()
+    MeetingPlace::open(folder, "game").unwrap()
 }
 
 async fn join(folder: &Path) -> Node {

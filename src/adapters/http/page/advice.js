@@ -39,7 +39,7 @@ function aboutWrites({ status }, figures) {
       level: "bad",
       title: `Writes are refused: ${there} of ${count(voters.length, "voter")} ${there === 1 ? "answers" : "answer"}, ${needed} are needed`,
       cause: `Missing: ${list(gone.map(called))}. Messages and local reads go on.`,
-      remedy: `Start the missing processes again if they keep their data on disk. If they are gone for good, run “quorate recover”${heir}.`,
+      remedy: `Start the missing processes again on their machines. If they are gone for good, run “quorate recover”${heir}. With lost_majority=continue, survivors go on by themselves.`,
     };
   }
   if (!status.raft.leader) {
@@ -103,10 +103,24 @@ function aboutNewLosses({ status }, figures) {
   return [{ level: "warn", title: `Subscribers on ${list(losing.toSorted(inOrder))} lose messages`, cause: "See “Messages that did not arrive” below.", remedy: "" }];
 }
 
+/** Silent seeds, blocked links and splits, in the words of the processes that see them. */
+function aboutNetwork({ status }, figures) {
+  const seen = new Map();
+  for (const { report, error } of figures.processes.values()) {
+    for (const text of (!error && report?.problems) || []) seen.set(text, [...(seen.get(text) ?? []), report.name]);
+  }
+  return [...seen].slice(0, 5).map(([text, names]) => ({
+    level: text.startsWith("the fleet is split") ? "bad" : "warn",
+    title: `${list(names.toSorted(inOrder))} ${names.length === 1 ? "reports" : "report"} a problem`,
+    cause: `${named(text[0].toUpperCase() + text.slice(1), status.members)}.`,
+    remedy: "",
+  }));
+}
+
 /** Everything that an operator should know now, the worst first; one calm sentence if there is nothing. */
 export function advice(view, figures) {
   const writes = aboutWrites(view, figures);
-  const all = [writes, ...aboutDeaths(view, figures, writes?.level === "bad"), ...aboutSpeed(view, figures), ...aboutNewLosses(view, figures)].filter(Boolean);
+  const all = [writes, ...aboutDeaths(view, figures, writes?.level === "bad"), ...aboutNetwork(view, figures), ...aboutSpeed(view, figures), ...aboutNewLosses(view, figures)].filter(Boolean);
   if (all.length > 0) return all;
   const { status } = view;
   const leader = status.members.find((member) => member.id === status.raft.leader)?.name ?? status.raft.leader;

@@ -119,7 +119,7 @@ impl Requests {
     }
 
     /// All nodes that apply the log: those with a session, and those in the Raft group.
-    pub(super) fn members(&self) -> BTreeMap<NodeId, Placement> {
+    pub(crate) fn members(&self) -> BTreeMap<NodeId, Placement> {
         let membership = self.membership();
         let sessions = self.state.sessions().borrow().clone();
         let in_group = membership.nodes().map(|(node, placement)| (*node, placement.clone()));

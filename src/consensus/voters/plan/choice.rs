@@ -1,4 +1,4 @@
-//! Which nodes should vote: how many, and on which zones and hosts.
+//! Which nodes should vote: how many, in which region, and on which zones and hosts.
 //!
 //! Owns the size of the group and the measure of its spread. Invariant: a goal keeps as many of the present voters as its
 //! size allows, and a swap for the sake of spread makes the measure strictly smaller, so that it comes to an end.
@@ -52,7 +52,7 @@ fn choose(view: &View, staying: &Nodes, candidates: &Nodes, size: usize) -> Node
     while chosen.len() > size {
         let worst = chosen.iter().copied().filter(|id| *id != view.leader).max_by_key(|id| {
             let others = excluding(&chosen, *id);
-            (view.life(*id), shares(view, *id, &others), view.session(*id), *id)
+            (view.life(*id), view.distance(*id), shares(view, *id, &others), view.session(*id), *id)
         });
         match worst {
             Some(worst) => chosen.remove(&worst),
@@ -68,22 +68,29 @@ fn choose(view: &View, staying: &Nodes, candidates: &Nodes, size: usize) -> Node
     chosen
 }
 
-/// The candidate that adds most to `chosen`: on a zone and host of its own, up to date, longest there.
+/// The candidate that adds most to `chosen`: near the fleet, on a zone and host of its own, up to date, longest there.
 pub(super) fn next(view: &View, chosen: &Nodes, candidates: &Nodes) -> Option<NodeId> {
     let free = candidates.difference(chosen).copied();
     free.min_by_key(|id| {
         let is_learner = view.learners.contains(id);
-        (shares(view, *id, chosen), !is_learner, !view.is_near(*id), view.session(*id), *id)
+        (
+            view.distance(*id),
+            shares(view, *id, chosen),
+            !is_learner,
+            !view.is_near(*id),
+            view.session(*id),
+            *id,
+        )
     })
 }
 
-/// The present voters with one of them swapped for a candidate, if their votes then stand on more zones or hosts. Only while
-/// all is calm.
+/// The present voters with one of them swapped for a candidate, if their votes then stand nearer to the fleet, or on more zones or
+/// hosts. Only while all is calm.
 pub(super) fn better(view: &View, now: &Nodes, candidates: &Nodes) -> Option<Nodes> {
     let is_calm = |id: &NodeId| view.life(*id) == Life::Answers && !view.is_leaving(*id);
     let is_settled = |id: &NodeId| view.nodes.get(id).is_some_and(|node| node.is_settled);
-    let crowding_now = crowding(view, now);
-    if crowding_now == (0, 0) || !now.iter().all(is_calm) {
+    let flaws_now = flaws(view, now);
+    if flaws_now == ((0, 0), (0, 0)) || !now.iter().all(is_calm) {
         return None;
     }
     let settled: Vec<_> = candidates.iter().copied().filter(is_settled).collect();
@@ -93,11 +100,17 @@ pub(super) fn better(view: &View, now: &Nodes, candidates: &Nodes) -> Option<Nod
         let mut voters = excluding(now, out);
         voters.insert(new);
         let is_learner = view.learners.contains(&new);
-        let key = (crowding(view, &voters), !is_learner, view.session(new), new);
+        let key = (flaws(view, &voters), !is_learner, view.session(new), new);
         (key, Reverse(view.session(out)), out, voters)
     };
     let (key, _, _, voters) = swaps.map(swap).min()?;
-    (key.0 < crowding_now).then_some(voters)
+    (key.0 < flaws_now).then_some(voters)
+}
+
+/// How many voters are far away, and how crowded they stand. Smaller is better.
+fn flaws(view: &View, voters: &Nodes) -> ((usize, usize), (usize, usize)) {
+    let far = voters.iter().map(|id| view.distance(*id));
+    (far.fold((0, 0), |sum, one| (sum.0 + one.0, sum.1 + one.1)), crowding(view, voters))
 }
 
 fn excluding(nodes: &Nodes, id: NodeId) -> Nodes {

@@ -35,7 +35,7 @@ pub(super) enum Step {
     Vote(Nodes),
     /// Drop nodes without a vote from the group.
     Forget(Nodes),
-    /// Let another lead, because the leader leaves.
+    /// Let another lead, because the leader leaves or is far from the fleet.
     HandOver(NodeId),
 }
 
@@ -84,7 +84,12 @@ fn heir(view: &View, voters: impl Iterator<Item = NodeId>) -> Option<NodeId> {
     let heirs = voters.filter(|id| *id != view.leader && view.life(*id) == Life::Answers);
     heirs.min_by_key(|id| {
         let heir = view.nodes.get(id);
-        (heir.is_none_or(|heir| !heir.is_near), heir.map(|heir| heir.silence), *id)
+        (
+            heir.is_none_or(|heir| !heir.is_near),
+            view.distance(*id),
+            heir.map(|heir| heir.silence),
+            *id,
+        )
     })
 }
 
@@ -134,7 +139,21 @@ fn settle(view: &View, now: &Nodes) -> Decision {
     let idle: Nodes =
         view.learners.iter().copied().filter(|id| view.is_idle(*id, wanted)).collect();
     if let Some(goal) = better {
-        return take_in(view, now, goal, "votes stand on more zones or hosts that way");
+        return take_in(
+            view,
+            now,
+            goal,
+            "votes stand on more zones or hosts, or nearer to the fleet, that way",
+        );
+    }
+    let central = now.iter().copied().filter(|id| view.distance(*id).0 == 0);
+    if view.distance(view.leader).0 > 0
+        && let Some(heir) = heir(view, central.filter(|id| !view.is_leaving(*id)))
+    {
+        return decide(
+            Step::HandOver(heir),
+            format!("{heir} is nearer to the fleet than the leader"),
+        );
     }
     if !idle.is_empty() {
         let reason = format!("{} needed as a learner no longer", names(&idle));

@@ -36,6 +36,10 @@ pub(crate) struct Standing {
     pub(crate) is_stranger: bool,
     /// Whether it is reached elsewhere than the group knows.
     pub(crate) is_moved: bool,
+    /// Whether it is in another region than most of the fleet.
+    pub(crate) is_outlying: bool,
+    /// Whether it is in another region than the leader.
+    pub(crate) is_far: bool,
 }
 
 /// What the leader sees.
@@ -87,6 +91,12 @@ impl View {
 
     pub(crate) fn is_near(&self, id: NodeId) -> bool {
         id == self.leader || self.nodes.get(&id).is_some_and(|node| node.is_near)
+    }
+
+    /// Whether a node is away from most of the fleet, and from the leader. Lower is better.
+    pub(crate) fn distance(&self, id: NodeId) -> (usize, usize) {
+        let node = self.nodes.get(&id);
+        node.map_or((0, 0), |node| (node.is_outlying.into(), node.is_far.into()))
     }
 
     pub(crate) fn session(&self, id: NodeId) -> Option<SessionId> {

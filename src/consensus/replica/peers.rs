@@ -1,0 +1,136 @@
+//! What is known of other nodes beside the log: what they tell by gossip, and how far away they are.
+//!
+//! Owns the measured round trips. Decides nothing. Invariant: a round trip changes only when it has clearly changed, so that neither
+//! votes nor election times follow the load.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use parking_lot::Mutex;
+
+use crate::ids::NodeId;
+
+/// How often round trips are sampled.
+pub(crate) const SAMPLE: Duration = Duration::from_millis(500);
+/// How many samples must all be longer before a round trip counts as longer.
+const WINDOW: usize = 20;
+/// For how many samples a node without a link is remembered.
+const KEPT: u32 = 120;
+/// Nodes with a longer round trip are in different regions.
+pub(crate) const REGION: Duration = Duration::from_millis(25);
+
+/// What a node tells about itself. Release 0.2.0 tells none of it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Traits {
+    pub(crate) is_durable: bool,
+    pub(crate) may_vote: bool,
+    /// Names the boot of its machine.
+    pub(crate) boot: Option<u64>,
+    /// The round trip within which it reaches half of the fleet.
+    pub(crate) distance: Duration,
+}
+
+/// The way to one node.
+#[derive(Debug)]
+struct Way {
+    samples: VecDeque<Duration>,
+    round_trip: Duration,
+    /// How many samples have found no link.
+    missed: u32,
+}
+
+/// Keeps `known` unless `measured` differs by more than a quarter, and by more than 3 ms.
+pub(crate) fn settled(known: Duration, measured: Duration) -> Duration {
+    let is_other = known.abs_diff(measured) > (known / 4).max(Duration::from_millis(3));
+    if is_other { measured } else { known }
+}
+
+/// The other nodes.
+#[derive(Debug, Default)]
+pub(crate) struct Peers {
+    traits: Mutex<BTreeMap<NodeId, Traits>>,
+    ways: Mutex<BTreeMap<NodeId, Way>>,
+}
+
+impl Peers {
+    /// Takes what gossip has now. It forgets the dead, so those that are still `needed` stay.
+    pub(crate) fn learn(&self, told: BTreeMap<NodeId, Traits>, needed: impl Fn(NodeId) -> bool) {
+        let mut traits = self.traits.lock();
+        traits.retain(|node, _| needed(*node));
+        traits.extend(told);
+    }
+
+    pub(crate) fn traits(&self, node: NodeId) -> Option<Traits> {
+        self.traits.lock().get(&node).copied()
+    }
+
+    pub(crate) fn may_vote(&self, node: NodeId) -> bool {
+        self.traits(node).is_none_or(|traits| traits.may_vote)
+    }
+
+    /// Takes one sample of each link: its shortest round trip ever, and its smoothed one.
+    pub(crate) fn sample(&self, links: Vec<(NodeId, Duration, Duration)>) {
+        let mut ways = self.ways.lock();
+        ways.retain(|_, way| {
+            way.missed = way.missed.saturating_add(1);
+            way.missed < KEPT
+        });
+        for (node, shortest, smoothed) in links {
+            let fresh = Way { samples: VecDeque::new(), round_trip: Duration::ZERO, missed: 0 };
+            let way = ways.entry(node).or_insert(fresh);
+            way.missed = 0;
+            if way.samples.len() == WINDOW {
+                way.samples.pop_front();
+            }
+            way.samples.push_back(smoothed);
+            let measured = match way.samples.len() {
+                // The first packets of a link wait for its handshake.
+                0 | 1 => continue,
+                WINDOW => way.samples.iter().copied().min().unwrap_or(shortest),
+                _ => shortest,
+            };
+            way.round_trip = settled(way.round_trip, measured);
+        }
+    }
+
+    /// The round trip to a node; zero while it is not known.
+    pub(crate) fn round_trip(&self, node: NodeId) -> Duration {
+        self.ways.lock().get(&node).map_or(Duration::ZERO, |way| way.round_trip)
+    }
+
+    /// Tells whether a node is known to be in another region.
+    pub(crate) fn is_far(&self, node: NodeId) -> bool {
+        self.round_trip(node) > REGION
+    }
+
+    /// Tells whether a node is known to be in this region.
+    pub(crate) fn is_close(&self, node: NodeId) -> bool {
+        self.ways
+            .lock()
+            .get(&node)
+            .is_some_and(|it| it.samples.len() > 1 && it.round_trip <= REGION)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_round_trip_follows_the_distance_and_not_a_burst() {
+        let (peers, node, millis) =
+            (Peers::default(), NodeId::from_random(1), Duration::from_millis);
+        let sample = |count, smoothed| {
+            (0..count).for_each(|_| peers.sample(vec![(node, millis(10), millis(smoothed))]));
+            peers.round_trip(node)
+        };
+        assert_eq!(sample(2, 300), millis(10));
+        assert_eq!(sample(WINDOW, 12), millis(10));
+        assert_eq!(sample(WINDOW - 1, 80), millis(10));
+        assert_eq!(sample(1, 80), millis(80));
+        assert!(peers.is_far(node));
+        assert_eq!(sample(1, 10), millis(10));
+        (0..KEPT).for_each(|_| peers.sample(Vec::new()));
+        assert!(!peers.is_close(node));
+    }
+}

@@ -1,0 +1,258 @@
+//! The judgement of survivors, view by view.
+//!
+//! Owns the views. Invariant: each has the node 1 look at others.
+
+use super::*;
+use crate::consensus::replica::raft::Types;
+
+const DEAD: Evidence = Evidence::Dead { is_durable: false };
+
+fn node(number: u64) -> NodeId {
+    NodeId::from_random(number)
+}
+
+fn at(index: u64) -> Option<LogId> {
+    type Leader =
+        <<Types as openraft::RaftTypeConfig>::LeaderId as openraft::vote::RaftLeaderId>::Committed;
+    let leader = openraft::impls::leader_id_adv::LeaderId { term: 1, node_id: node(9) };
+    let leader: Leader = leader;
+    Some(LogId::new(leader, index))
+}
+
+/// Node 1 looks at others; all of `1..=voters` vote.
+fn view(voters: u64, others: &[(u64, Evidence, Told)]) -> View {
+    let other = |(id, evidence, told): &(u64, Evidence, Told)| {
+        let is_in_memory = *evidence == Evidence::Alive;
+        let other = Other {
+            evidence: *evidence,
+            told: *told,
+            is_in_memory,
+            is_known: true,
+            is_probed: false,
+            is_current: true,
+            may_continue: is_in_memory,
+        };
+        (node(*id), other)
+    };
+    View {
+        node: node(1),
+        configurations: vec![(1..=voters).map(node).collect()],
+        others: others.iter().map(other).collect(),
+        is_led: false,
+        is_current: true,
+        apart: Some(Duration::from_millis(300)),
+        last: at(10),
+        is_durable: false,
+        silence: Duration::ZERO,
+        silence_max: Duration::from_secs(2),
+        claim: None,
+        may_vote: true,
+        may_branch: false,
+        continue_after: None,
+        is_pinned: false,
+        is_other_led: false,
+    }
+}
+
+#[track_caller]
+fn halts(view: &View, word: &str) {
+    let Action::Halt(reason) = decide(view) else { panic!("{:?}", decide(view)) };
+    assert!(reason.contains(word), "{reason}");
+}
+
+#[test]
+fn who_replays_the_past_does_not_judge_by_its_voters() {
+    let mut joiner = view(1, &[(2, DEAD, Told::Nothing)]);
+    joiner.configurations = vec![[node(2)].into()];
+    joiner.is_current = false;
+    halts(&joiner, "caught up");
+    joiner.is_current = true;
+    assert_eq!(decide(&joiner), Action::Reform);
+}
+
+#[test]
+fn who_is_alone_or_led_rests() {
+    assert_eq!(decide(&view(1, &[])), Action::Rest);
+    assert_eq!(decide(&view(0, &[])), Action::Rest);
+    let mut led = view(3, &[(2, Evidence::Unknown, Told::Nothing), (3, DEAD, Told::Nothing)]);
+    led.is_led = true;
+    assert_eq!(decide(&led), Action::Rest);
+    led.is_led = false;
+    halts(&led, "no leader");
+}
+
+#[test]
+fn of_two_on_a_host_the_survivor_goes_on() {
+    assert_eq!(decide(&view(2, &[(2, DEAD, Told::Nothing)])), Action::Reform);
+    // Without this one the other could not go on, however long it was apart.
+    let mut long = view(2, &[(2, DEAD, Told::Nothing)]);
+    long.apart = Some(Duration::from_secs(3600));
+    assert_eq!(decide(&long), Action::Reform);
+    // Even before anybody has noticed the silence.
+    let mut soon = view(2, &[(2, DEAD, Told::Nothing)]);
+    soon.is_led = true;
+    assert_eq!(decide(&soon), Action::Reform);
+}
+
+#[test]
+fn a_stopped_or_foreign_or_durable_peer_halts_the_survivor() {
+    halts(&view(2, &[(2, Evidence::Alive, Told::Nothing)]), "no leader");
+    halts(&view(2, &[(2, Evidence::Unknown, Told::Nothing)]), "no leader");
+    halts(&view(2, &[(2, Evidence::Dead { is_durable: true }, Told::Nothing)]), "on disk");
+    halts(
+        &view(3, &[(2, DEAD, Told::Nothing), (3, Evidence::Unknown, Told::Nothing)]),
+        "no leader",
+    );
+    let others = [
+        (2, DEAD, Told::Nothing),
+        (3, DEAD, Told::Nothing),
+        (4, DEAD, Told::Nothing),
+        (5, Evidence::Unknown, Told::Free { last: None }),
+    ];
+    halts(&view(5, &others), "nothing proves");
+    let mut never = view(2, &[(2, DEAD, Told::Nothing)]);
+    never.apart = None;
+    halts(&never, "since its start");
+}
+
+#[test]
+fn of_two_survivors_of_five_the_one_with_more_goes_on() {
+    let others = |told| {
+        let dead = [2, 3, 4].map(|id| (id, DEAD, Told::Nothing));
+        [dead[0], dead[1], dead[2], (5, Evidence::Alive, told)]
+    };
+    let decided = |told| decide(&view(5, &others(told)));
+    assert_eq!(decided(Told::Nothing), Action::Ask(vec![node(5)]));
+    assert_eq!(decided(Told::Free { last: at(11) }), Action::Await(node(5)));
+    assert_eq!(decided(Told::Free { last: at(10) }), Action::Collect(vec![node(5)]));
+    assert_eq!(decided(Told::Free { last: None }), Action::Collect(vec![node(5)]));
+    assert_eq!(decided(Told::Promised { last: at(9) }), Action::Reform);
+    assert_eq!(decided(Told::Led), Action::Rest);
+    halts(&view(5, &others(Told::Silent)), "does not answer");
+    // Both see the same: exactly one of two with equal logs goes on.
+    let mut theirs = view(5, &[(1, Evidence::Alive, Told::Free { last: at(10) })]);
+    theirs.node = node(5);
+    theirs.others.extend(view(5, &others(Told::Nothing)).others);
+    theirs.others.remove(&node(5));
+    assert_eq!(decide(&theirs), Action::Await(node(1)));
+}
+
+#[test]
+fn one_that_was_apart_while_the_votes_may_have_moved_halts() {
+    let mut apart = view(3, &[(2, DEAD, Told::Nothing), (3, DEAD, Told::Nothing)]);
+    assert_eq!(decide(&apart), Action::Reform);
+    apart.apart = Some(APART_MAX + Duration::from_millis(1));
+    halts(&apart, "apart");
+}
+
+#[test]
+fn everybody_with_a_session_is_asked_and_a_change_of_voters_needs_both_sets() {
+    let observer =
+        |told| decide(&view(2, &[(2, DEAD, Told::Nothing), (7, Evidence::Unknown, told)]));
+    assert_eq!(observer(Told::Nothing), Action::Ask(vec![node(7)]));
+    assert!(matches!(observer(Told::Silent), Action::Halt(_)));
+    // It has more, but runs elsewhere, where it could prove nothing.
+    assert_eq!(observer(Told::Free { last: at(99) }), Action::Collect(vec![node(7)]));
+    assert_eq!(observer(Told::Promised { last: at(99) }), Action::Reform);
+    let others = [(2, DEAD, Told::Nothing), (3, Evidence::Alive, Told::Nothing)];
+    let mut joint = view(1, &others);
+    joint.configurations.push([1, 2, 3].map(node).into());
+    halts(&joint, "no leader");
+    joint.configurations.push([2].map(node).into());
+    assert_eq!(decide(&joint), Action::Ask(vec![node(3)]));
+}
+
+#[test]
+fn of_two_on_a_host_one_goes_on_without_a_silent_one_in_time() {
+    let mut silent = view(2, &[(2, Evidence::Alive, Told::Nothing)]);
+    silent.silence = Duration::from_millis(1_999);
+    halts(&silent, "no leader");
+    silent.silence = Duration::from_secs(2);
+    assert_eq!(decide(&silent), Action::TakeOver(node(2)));
+    let refuse = |change: &dyn Fn(&mut View)| {
+        let mut view = silent.clone();
+        change(&mut view);
+        halts(&view, "no leader");
+    };
+    refuse(&|view| view.is_durable = true);
+    refuse(&|view| view.is_current = false);
+    // It runs elsewhere, or has its data on disk.
+    refuse(&|view| view.others.get_mut(&node(2)).unwrap().is_in_memory = false);
+    // A third may vote before long, or may have voted until now.
+    refuse(&|view| view.configurations.push([1, 2, 3].map(node).into()));
+    refuse(&|view| view.configurations.insert(0, [1, 2, 3].map(node).into()));
+    refuse(&|view| view.configurations = vec![[1, 2, 3].map(node).into()]);
+    // This one follows two that vote.
+    refuse(&|view| view.configurations = vec![[2, 3].map(node).into()]);
+    // It may have lost its vote by now, and the other decides alone.
+    refuse(&|view| view.configurations.push([node(2)].into()));
+    // The second one has just got its vote, or the other one is about to lose it.
+    for sets in [vec![vec![1], vec![1, 2]], vec![vec![2], vec![1, 2]], vec![vec![1, 2], vec![1]]] {
+        let mut changing = silent.clone();
+        let set = |set: &Vec<u64>| set.iter().copied().map(node).collect();
+        changing.configurations = sets.iter().map(set).collect();
+        assert_eq!(decide(&changing), Action::TakeOver(node(2)), "{sets:?}");
+    }
+    silent.is_led = true;
+    assert_eq!(decide(&silent), Action::Rest);
+}
+
+#[test]
+fn who_was_left_follows_and_goes_on_itself_only_if_nothing_else_is_left() {
+    let next = crate::ids::FormationId::first(7).next(8);
+    let claim = Claim { next, by: node(2), other: node(1), is_shared: false };
+    let mut left = view(2, &[(2, Evidence::Alive, Told::Nothing)]);
+    (left.claim, left.silence) = (Some(claim), Duration::from_secs(60));
+    assert_eq!(decide(&left), Action::Follow(claim));
+    left.others.get_mut(&node(2)).unwrap().evidence = DEAD;
+    assert_eq!(decide(&left), Action::Reform);
+    left.claim = Some(Claim { is_shared: true, ..claim });
+    halts(&left, "has died since");
+    // One that has left its formation in order, or cannot be judged, may go on through others.
+    left.others.get_mut(&node(2)).unwrap().evidence = Evidence::Unknown;
+    assert_eq!(decide(&left), Action::Follow(Claim { is_shared: true, ..claim }));
+}
+
+fn probe(view: &mut View, number: u64) {
+    let other = view.others.get_mut(&node(number)).unwrap();
+    (other.is_probed, other.may_continue) = (true, true);
+}
+
+#[test]
+fn a_voter_on_another_machine_takes_part_once_it_answers_a_probe() {
+    let dead = |number| (number, DEAD, Told::Nothing);
+    let far = (2, Evidence::Unknown, Told::Free { last: at(11) });
+    let mut five = view(5, &[far, dead(3), dead(4), dead(5)]);
+    halts(&five, "nothing proves");
+    probe(&mut five, 2);
+    assert_eq!(decide(&five), Action::Await(node(2)));
+    five.last = at(12);
+    assert_eq!(decide(&five), Action::Collect(vec![node(2)]));
+    assert!(!five.is_in_doubt());
+}
+
+#[test]
+fn a_late_proof_begins_a_branch() {
+    let mut late = view(3, &[(2, DEAD, Told::Nothing), (3, DEAD, Told::Nothing)]);
+    late.apart = Some(Duration::from_secs(60));
+    halts(&late, "apart");
+    late.may_branch = true;
+    assert!(decide(&late) == Action::Reform && late.is_in_doubt());
+    late.is_other_led = true;
+    halts(&late, "another cluster");
+}
+
+#[test]
+fn without_proof_survivors_go_on_only_when_told_to_and_never_beside_data_folders() {
+    let silent = |number| (number, Evidence::Unknown, Told::Silent);
+    let mut cut = view(3, &[silent(2), silent(3)]);
+    (cut.silence, cut.may_branch) = (Duration::from_secs(3600), true);
+    halts(&cut, "lost_majority=continue");
+    cut.continue_after = Some(Duration::from_secs(10));
+    assert!(decide(&cut) == Action::Reform && cut.is_in_doubt());
+    halts(&View { is_pinned: true, ..cut.clone() }, "no leader");
+    halts(&View { silence: Duration::from_secs(9), ..cut.clone() }, "no leader");
+    halts(&View { may_vote: false, ..cut.clone() }, "may vote");
+    cut.others.get_mut(&node(2)).unwrap().told = Told::Free { last: at(1) };
+    halts(&cut, "no leader");
+}

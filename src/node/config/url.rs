@@ -1,0 +1,305 @@
+//! The one setting of a fleet, equal on every machine.
+//!
+//! Owns its text form and the keys that it sets. `rendezvous` finds the node's own address. Invariant: neither an error nor `Debug`
+//! shows the secret, wherever in the text it stands.
+
+use std::fmt;
+use std::net::{IpAddr, Ipv6Addr};
+use std::str::FromStr;
+use std::time::Duration;
+
+use super::{Error, File, LostMajority};
+use crate::ids::Label;
+use crate::time::duration_text;
+use crate::transport::Secret;
+
+const SCHEME: &str = "quorate://";
+const FORM: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";
+const OPTIONS: &str =
+    "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state";
+/// The most hosts of a URL.
+const HOSTS_MAX: usize = 256;
+/// A longer word is not repeated in an error: it may be a secret in the wrong place.
+const SHOWN_MAX: usize = 40;
+
+/// The setting with which the processes of many machines find each other.
+///
+/// ```text
+/// quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value[&option=value]...]
+/// ```
+///
+/// ```
+/// use quorate::node::config::Url;
+///
+/// let secret = "5e".repeat(32);
+/// let url: Url = format!("quorate://{secret}@game.internal/arena?lost_majority=continue").parse()?;
+/// assert_eq!(url.to_string(), "quorate://...@game.internal:7370/arena");
+/// # Ok::<(), quorate::node::config::Error>(())
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Url {
+    pub(crate) secret: Secret,
+    /// Each is `host:port`; there is at least one.
+    pub(crate) seeds: Vec<String>,
+    pub(crate) cluster: Option<Label>,
+    pub(crate) advertise: Option<IpAddr>,
+    pub(crate) keep_state: Option<Duration>,
+    lost_majority: Option<LostMajority>,
+    lost_majority_after: Option<Duration>,
+    join_only: Option<bool>,
+    vote: Option<bool>,
+    voters: Option<u16>,
+    zone: Option<String>,
+}
+
+fn wrong(what: impl Into<String>) -> Error {
+    Error::Url(what.into())
+}
+
+fn shown(word: &str) -> String {
+    if word.len() > SHOWN_MAX {
+        return format!("a text of {} bytes", word.len());
+    }
+    format!("'{}'", word.escape_debug())
+}
+
+/// Reads `HOST[:PORT]`. An IPv6 address needs brackets only before a port.
+fn seed(text: &str) -> Result<String, Error> {
+    if let Ok(address) = text.parse::<Ipv6Addr>() {
+        return Ok(format!("[{address}]:{}", Url::PORT));
+    }
+    let (host, port) = match text.rsplit_once(':').filter(|_| !text.ends_with(']')) {
+        Some((host, port)) => (host, port.parse().ok().filter(|port| *port > 0)),
+        None => (text, Some(Url::PORT)),
+    };
+    let port =
+        port.ok_or_else(|| wrong(format!("the port of {} is not 1 to 65535", shown(text))))?;
+    let inner = host.strip_prefix('[').and_then(|host| host.strip_suffix(']'));
+    let is_label = |it: &str| {
+        let is_plain = it.bytes().all(|b| b.is_ascii_alphanumeric() || b == b'-' || b == b'_');
+        is_plain && (1..=63).contains(&it.len())
+    };
+    let is_name = || host.len() <= 254 && host.trim_end_matches('.').split('.').all(is_label);
+    if !inner.map_or_else(is_name, |inner| inner.parse::<Ipv6Addr>().is_ok()) {
+        return Err(wrong(format!("{} is neither an address nor a DNS name", shown(host))));
+    }
+    Ok(format!("{host}:{port}"))
+}
+
+impl FromStr for Url {
+    type Err = Error;
+
+    fn from_str(text: &str) -> Result<Self, Error> {
+        // Files of environment variables often keep the quotes.
+        let text = text.trim().trim_matches(['"', '\'']);
+        let rest = text
+            .strip_prefix(SCHEME)
+            .ok_or_else(|| wrong(format!("it does not begin with {SCHEME}; {FORM}")))?;
+        let (secret, rest) =
+            rest.split_once('@').ok_or_else(|| wrong(format!("it has no SECRET@; {FORM}")))?;
+        let secret = Secret::from_text(secret).map_err(|error| wrong(error.to_string()))?;
+        let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
+        let (hosts, cluster) = rest.split_once('/').unwrap_or((rest, ""));
+        let hosts: Vec<_> =
+            hosts.split(',').map(str::trim).filter(|host| !host.is_empty()).collect();
+        if !(1..=HOSTS_MAX).contains(&hosts.len()) {
+            return Err(wrong(format!("it has {} hosts, and needs 1 to {HOSTS_MAX}", hosts.len())));
+        }
+        let cluster = Some(cluster.trim_end_matches('/')).filter(|name| !name.is_empty());
+        let label = |name: &str| {
+            name.parse().map_err(|_| {
+                wrong(format!("the cluster {} is not 1 to 63 of a-z, 0-9 and '-'", shown(name)))
+            })
+        };
+        let mut url = Self {
+            secret,
+            seeds: hosts.into_iter().map(seed).collect::<Result<_, _>>()?,
+            cluster: cluster.map(label).transpose()?,
+            advertise: None,
+            keep_state: None,
+            lost_majority: None,
+            lost_majority_after: None,
+            join_only: None,
+            vote: None,
+            voters: None,
+            zone: None,
+        };
+        for option in options.split('&').filter(|option| !option.is_empty()) {
+            let (name, value) = option.split_once('=').unwrap_or((option, ""));
+            url.set(name, value)?;
+        }
+        Ok(url)
+    }
+}
+
+/// Shows the hosts and the cluster.
+impl fmt::Display for Url {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{SCHEME}...@{}", self.seeds.join(","))?;
+        self.cluster.iter().try_for_each(|cluster| write!(f, "/{cluster}"))
+    }
+}
+
+impl Url {
+    /// The environment variable that holds it.
+    pub const VARIABLE: &str = "QUORATE_URL";
+    /// The port of a host that names none.
+    pub const PORT: u16 = 7370;
+
+    /// Reads `QUORATE_URL`; none if it is not set or empty.
+    ///
+    /// # Errors
+    /// When its value is no such URL.
+    pub fn from_env() -> Result<Option<Self>, Error> {
+        let text = std::env::var_os(Self::VARIABLE).unwrap_or_default();
+        let text = text.to_string_lossy();
+        (!text.trim().is_empty()).then(|| text.parse()).transpose()
+    }
+
+    /// The same for a node with this configuration. One that names seeds or a secret itself keeps them, with a warning.
+    ///
+    /// # Errors
+    /// As [`Url::from_env`].
+    pub fn from_env_for<R, H>(config: &File<R, H>) -> Result<Option<Self>, Error> {
+        if !config.can_be_joined() && config.node.seeds.is_empty() {
+            return Self::from_env();
+        }
+        if std::env::var_os(Self::VARIABLE).is_some_and(|text| !text.is_empty()) {
+            tracing::warn!(
+                "QUORATE_URL is ignored, because this node is given seeds or a secret of its own"
+            );
+        }
+        Ok(None)
+    }
+
+    /// Sets the keys that this URL stands for.
+    pub fn apply<R, H>(&self, config: &mut File<R, H>) {
+        let (cluster, node) = (&mut config.cluster, &mut config.node);
+        cluster.secret = Some(self.secret.clone());
+        if let Some(name) = &self.cluster {
+            cluster.id = name.clone();
+        }
+        if cluster.bootstrap_expect == 1 {
+            cluster.bootstrap_expect = 0;
+        }
+        node.seeds.retain(|seed| !self.seeds.contains(seed));
+        node.seeds.extend(self.seeds.iter().cloned());
+        cluster.lost_majority = self.lost_majority.unwrap_or(cluster.lost_majority);
+        cluster.lost_majority_after =
+            self.lost_majority_after.unwrap_or(cluster.lost_majority_after);
+        cluster.join_only = self.join_only.unwrap_or(cluster.join_only);
+        node.vote = self.vote.unwrap_or(node.vote);
+        if let Some(voters) = self.voters {
+            (cluster.voters_target, cluster.voters_max) = (voters, voters.max(3));
+        }
+        if let Some(zone) = self.zone.as_ref().filter(|_| node.zone.is_empty()) {
+            node.zone.clone_from(zone);
+        }
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
+        let not = |allowed: &str| wrong(format!("{name} of {} is not {allowed}", shown(value)));
+        let switch = || value.parse().map(Some).map_err(|_| not("true or false"));
+        let time = || duration_text::parse(value).map(Some).map_err(|_| not("a time such as 10s"));
+        match (name, value) {
+            ("lost_majority", "wait") => self.lost_majority = Some(LostMajority::Wait),
+            ("lost_majority", "continue") => self.lost_majority = Some(LostMajority::Continue),
+            ("lost_majority", _) => return Err(not("wait or continue")),
+            ("lost_majority_after", _) => self.lost_majority_after = time()?,
+            ("keep_state", _) => self.keep_state = time()?,
+            ("join_only", _) => self.join_only = switch()?,
+            ("vote", _) => self.vote = switch()?,
+            ("voters", "1" | "3" | "5") => self.voters = value.parse().ok(),
+            ("voters", _) => return Err(not("1, 3 or 5")),
+            ("zone", _) => self.zone = Some(value.to_owned()),
+            ("advertise", _) => {
+                self.advertise = Some(value.parse().map_err(|_| not("an IP address"))?)
+            }
+            _ => return Err(wrong(format!("{} is no option; these are: {OPTIONS}", shown(name)))),
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::node::Config;
+
+    fn secret() -> String {
+        "c0ffee11".repeat(8)
+    }
+
+    fn read(rest: &str) -> Result<Url, Error> {
+        format!("quorate://{}@{rest}", secret()).parse()
+    }
+
+    #[test]
+    fn hosts_may_be_names_or_addresses_of_both_families() {
+        let url = read("a.internal,10.0.0.1:9, [fdaa::1],[fdaa::2]:8,fdaa::3,b.svc./").unwrap();
+        let seeds =
+            "a.internal:7370 10.0.0.1:9 [fdaa::1]:7370 [fdaa::2]:8 [fdaa::3]:7370 b.svc.:7370";
+        assert_eq!((url.seeds.join(" ").as_str(), url.cluster), (seeds, None));
+        assert!(format!(" \"quorate://{}@a\"\r\n", secret()).parse::<Url>().is_ok());
+    }
+
+    #[test]
+    fn a_url_sets_its_keys_and_leaves_the_others() {
+        let url = read("a/arena?lost_majority=continue&lost_majority_after=4s&vote=false&voters=3")
+            .unwrap();
+        let mut config = Config::default();
+        url.apply(&mut config);
+        url.apply(&mut config);
+        config.check().unwrap();
+        let Config { cluster, node, .. } = config;
+        assert_eq!(
+            (cluster.id.as_str(), cluster.bootstrap_expect, cluster.voters_max),
+            ("arena", 0, 3)
+        );
+        assert_eq!(
+            (cluster.lost_majority, cluster.lost_majority_after.as_secs()),
+            (LostMajority::Continue, 4)
+        );
+        assert_eq!(
+            (&node.seeds[..], node.vote, cluster.join_only),
+            (&["a:7370".to_owned()][..], false, false)
+        );
+    }
+
+    #[test]
+    fn a_mistake_is_named_and_the_secret_is_not() {
+        let secret = secret();
+        for (text, named) in [
+            (format!("redis://{secret}@a"), "does not begin"),
+            (format!("quorate://{secret}"), "no SECRET@"),
+            (format!("quorate://a@{secret}"), "hexadecimal"),
+            ("quorate://c0ffee11@a".to_owned(), "32 bytes"),
+            (format!("quorate://{secret}@"), "0 hosts"),
+            (format!("quorate://{secret}@{secret}"), "64 bytes"),
+            (format!("quorate://{secret}@a:0"), "port"),
+            (format!("quorate://{secret}@a b"), "DNS name"),
+            (format!("quorate://{secret}@a/{secret}"), "cluster"),
+            (format!("quorate://{secret}@a?secret={secret}"), "'secret' is no option"),
+            (format!("quorate://{secret}@a?lost_majority={secret}"), "wait or continue"),
+            (format!("quorate://{secret}@a?keep_state=10"), "a time"),
+        ] {
+            let error = text.parse::<Url>().unwrap_err().to_string();
+            assert!(error.contains(named) && !error.contains("c0ffee"), "{error}");
+        }
+        let url = read("a").unwrap();
+        assert!(!format!("{url} {url:?}").contains("c0ffee"));
+    }
+
+    proptest! {
+        #[test]
+        fn any_text_gives_an_error_or_seeds_that_a_node_takes(rest in r"[a-c0-2\[\]:,./?&=é -]{0,24}") {
+            if let Ok(url) = read(&rest) {
+                let mut config = Config::default();
+                url.apply(&mut config);
+                prop_assert_eq!(config.check(), Ok(()));
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! What a node tells the fleet about itself by gossip, beside its address and its state.
+//!
+//! Owns the names and the text of these facts, and passes those of others on to consensus. Invariant: a node that does not tell
+//! `disk` is of release 0.2.0.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::consensus::{Traits, settled};
+use crate::membership::Facts;
+use crate::node::lifecycle::Phase;
+use crate::node::{Config, Node};
+use crate::time::beat;
+
+const DISK: &str = "disk";
+const VOTE: &str = "vote";
+const BOOT: &str = "boot";
+/// In milliseconds; see [`Traits::distance`].
+const DISTANCE: &str = "distance";
+/// Told by a node that would found a cluster: the index of the state that it would begin with.
+pub(super) const FOUNDS: &str = "founds";
+/// See `merge.rs`.
+pub(super) const BROUGHT: &str = "brought";
+
+/// How often the distance is looked at.
+const LOOK: Duration = Duration::from_secs(1);
+
+/// The facts with which a node starts.
+pub(in crate::node) fn first_facts(
+    config: &Config,
+    is_durable: bool,
+    boot: Option<String>,
+    founds: Option<u64>,
+) -> BTreeMap<String, String> {
+    let facts = [
+        (DISK, Some(is_durable.to_string())),
+        (VOTE, Some(config.node.vote.to_string())),
+        (BOOT, boot.map(|boot| digest(&boot).to_string())),
+        (FOUNDS, founds.map(|index| index.to_string())),
+    ];
+    facts.into_iter().filter_map(|(name, text)| Some((name.to_owned(), text?))).collect()
+}
+
+/// FNV-1a.
+fn digest(text: &str) -> u64 {
+    let step = |hash: u64, byte| (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+    text.bytes().fold(0xcbf2_9ce4_8422_2325, step)
+}
+
+pub(super) fn read<T: std::str::FromStr>(facts: &Facts, name: &str) -> Option<T> {
+    facts.others.get(name)?.parse().ok()
+}
+
+fn traits(facts: &Facts) -> Option<Traits> {
+    Some(Traits {
+        is_durable: read(facts, DISK)?,
+        may_vote: read(facts, VOTE).unwrap_or(true),
+        boot: read(facts, BOOT),
+        distance: Duration::from_millis(read(facts, DISTANCE).unwrap_or(0)),
+    })
+}
+
+/// Tells consensus of the others, and the others of this node's distance. Runs until the node leaves.
+pub(super) async fn run(node: &Node) {
+    let (mut views, mut looks) = (node.0.membership.changes(), beat::every(LOOK));
+    let mut told = Duration::ZERO;
+    views.mark_changed();
+    while node.phase() < Phase::Leaving {
+        tokio::select! {
+            changed = views.changed() => {
+                if changed.is_err() {
+                    return;
+                }
+                let view = views.borrow_and_update().clone();
+                let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
+                node.0.consensus.set_traits(all.collect());
+            }
+            _ = looks.tick() => {
+                let distance = settled(told, node.0.consensus.distance());
+                if std::mem::replace(&mut told, distance) != distance {
+                    node.0.membership.put(DISTANCE, &distance.as_millis().to_string()).await;
+                }
+            }
+        }
+    }
+}

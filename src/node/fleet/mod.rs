@@ -1,0 +1,81 @@
+//! A node among those of other machines: its seeds, founding a cluster, what is wrong with the network, and the keys of a healed split.
+//!
+//! Owns the state that these share, and what a node asks of its machine. `consensus` decides who yields. Invariant: nothing here
+//! changes who votes.
+
+mod facts;
+mod founding;
+mod merge;
+mod problems;
+mod seeds;
+#[cfg(test)]
+mod tests;
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+
+pub(super) use self::facts::first_facts;
+pub(super) use self::founding::{Way, seek_cluster};
+use self::problems::Problems;
+use self::seeds::Contacts;
+use super::{Node, StartError};
+use crate::consensus::Backup;
+use crate::transport::{self, Socket};
+
+/// What the processes of one machine share in a fleet.
+#[async_trait]
+pub(crate) trait Machine: fmt::Debug + Send + Sync {
+    /// Is called before the node does anything.
+    fn attach(&self, node: &Node);
+
+    /// Where the other processes of the machine are reached.
+    fn neighbours(&self) -> Vec<SocketAddr>;
+
+    /// The index of the state that earlier processes had left here when this one started; zero for none.
+    fn stored(&self) -> u64;
+
+    /// Reads the state that earlier processes have left, for a new cluster.
+    async fn load(&self) -> Result<Option<Backup>, String>;
+
+    /// Is called when the node is in sync, before it serves.
+    async fn admit(&self, node: &Node);
+}
+
+/// What the tasks of this module share.
+#[derive(Debug)]
+pub(super) struct Fleet {
+    pub(super) machine: Option<Arc<dyn Machine>>,
+    /// Where keys are saved that a healed split could not keep. None in a simulation, which has neither files nor threads.
+    folder: Option<PathBuf>,
+    contacts: Contacts,
+    problems: Problems,
+}
+
+impl Fleet {
+    pub(super) fn new(machine: Option<Arc<dyn Machine>>, folder: Option<PathBuf>) -> Self {
+        Self { machine, folder, contacts: Contacts::default(), problems: Problems::default() }
+    }
+}
+
+/// Calls on the seeds, passes facts on, and reports problems. Runs until the node leaves.
+pub(super) async fn run(node: &Node) {
+    tokio::join!(seeds::run(node), facts::run(node), problems::run(node));
+}
+
+impl Node {
+    /// Takes connections on a second socket too, which others reach at `address`.
+    pub(crate) fn listen_also(
+        &self,
+        socket: Socket,
+        address: SocketAddr,
+    ) -> Result<(), StartError> {
+        let rng_seed = super::assembly::random()?;
+        let credentials = self.0.config.credentials(rng_seed)?;
+        let parts = transport::Parts { socket, rng_seed };
+        Ok(self.0.transport.listen_also(&credentials, parts, address)?)
+    }
+}

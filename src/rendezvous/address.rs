@@ -1,0 +1,108 @@
+//! The address of a process in a fleet: the one by which its machine reaches the seeds, and the first free port.
+//!
+//! Owns that choice. Sends no packet and asks no service but DNS. Invariant: all machines that can use IPv4 for a seed do, so that they
+//! choose one family.
+
+use std::io;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use super::Error;
+use crate::membership::resolve;
+
+/// How many ports are tried.
+const PORTS_MAX: u16 = 256;
+/// How often the seeds are looked up while none has an address, and after how long that is logged first and again.
+const LOOK: Duration = Duration::from_millis(500);
+const TOLD_AFTER: Duration = Duration::from_secs(5);
+const TOLD_AGAIN: Duration = Duration::from_secs(60);
+
+/// The address that the system would send from to reach `to`.
+fn source(to: SocketAddr) -> io::Result<IpAddr> {
+    if to.ip().is_loopback() {
+        return Ok(to.ip());
+    }
+    let any: IpAddr =
+        if to.is_ipv4() { Ipv4Addr::UNSPECIFIED.into() } else { Ipv6Addr::UNSPECIFIED.into() };
+    let socket = UdpSocket::bind((any, 0))?;
+    socket.connect(to)?;
+    Ok(socket.local_addr()?.ip())
+}
+
+/// This machine's address, with the port of a seed: of one that is this machine, if there is one.
+pub(super) fn choose(seeds: &[SocketAddr]) -> Result<SocketAddr, String> {
+    let mut failure = "no seed has an address".to_owned();
+    let mut route = |seed: &SocketAddr| {
+        let own =
+            source(*seed).map_err(|error| failure = format!("no route to seed {seed}: {error}"));
+        Some((own.ok()?, *seed))
+    };
+    let routes: Vec<_> = seeds.iter().filter_map(&mut route).collect();
+    // Some systems give a loopback address for their own host name.
+    let best = routes
+        .into_iter()
+        .min_by_key(|(own, seed)| (own.is_loopback(), own.is_ipv6(), *own != seed.ip()));
+    best.map(|(own, seed)| SocketAddr::new(own, seed.port())).ok_or(failure)
+}
+
+/// Waits until a seed has an address and a route, and gives what [`choose`] gives. A new name may take a while to resolve.
+pub(super) async fn find(seeds: &[String]) -> SocketAddr {
+    let mut told_at = Instant::now() + TOLD_AFTER;
+    loop {
+        let (mut addresses, mut failures) = (Vec::new(), Vec::new());
+        for (seed, found) in
+            seeds.iter().zip(join_all(seeds.iter().map(|it| resolve(it, None))).await)
+        {
+            match found {
+                Ok(found) => addresses.extend(found),
+                Err(why) => failures.push(format!("seed {seed} cannot be resolved: {why}")),
+            }
+        }
+        match choose(&addresses) {
+            Ok(own) => return own,
+            Err(why) if !addresses.is_empty() => failures.push(why),
+            Err(_) => {}
+        }
+        if Instant::now() >= told_at {
+            told_at = Instant::now() + TOLD_AGAIN;
+            tracing::warn!(
+                "this node cannot find its own address, and waits: {}",
+                failures.join("; ")
+            );
+        }
+        sleep(LOOK).await;
+    }
+}
+
+/// Binds the first free port from that of `first` upwards.
+pub(super) fn bind(first: SocketAddr) -> Result<(UdpSocket, SocketAddr), Error> {
+    let last = first.port().saturating_add(PORTS_MAX - 1);
+    for port in first.port()..=last {
+        let address = SocketAddr::new(first.ip(), port);
+        match UdpSocket::bind(address).and_then(|socket| Ok((socket.local_addr()?, socket))) {
+            Ok((address, socket)) => return Ok((socket, address)),
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            Err(error) => {
+                return Err(Error::Address(format!("cannot listen on udp {address}: {error}")));
+            }
+        }
+    }
+    Err(Error::Address(format!("all {PORTS_MAX} UDP ports from {first} to {last} are taken")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_process_takes_the_next_free_port() {
+        let (_first, first) = bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        assert_eq!(choose(&["[::1]:9".parse().unwrap(), first]), Ok(first));
+        let (_second, second) = bind(first).unwrap();
+        assert!(second.port() > first.port() && second.ip() == first.ip());
+        assert!(choose(&[]).is_err());
+    }
+}

@@ -1,0 +1,191 @@
+//! Checks a URL from this machine: DNS, UDP both ways, the size of packets, the secret, versions and round trips.
+//!
+//! Owns the checks and their words. Invariant: it joins nothing and changes nothing. It only dials the seeds, and is dialled back.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+
+use super::{Error, address};
+use crate::command::Level;
+use crate::consensus::probe;
+use crate::ids::NodeId;
+use crate::membership::resolve;
+use crate::node::config::Url;
+use crate::node::{Config, random};
+use crate::transport::{self, Identity, Parts, Peer, Reached, Socket, Terms, Transport};
+
+/// How long a seed may take to dial back and answer.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// How long the size of packets is probed.
+const SIZING: Duration = Duration::from_secs(1);
+/// The longest round trip between voters that the defaults are tested with.
+const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
+
+/// How a check came out. Later ones are worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Verdict {
+    /// It works.
+    Good,
+    /// It works, and somebody should look at it.
+    Doubtful,
+    /// It does not work.
+    Bad,
+}
+
+/// The result of one check.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Finding {
+    /// How it came out.
+    pub verdict: Verdict,
+    /// What was checked and found, for people. It never has the secret.
+    pub text: String,
+}
+
+const fn finding(verdict: Verdict, text: String) -> Finding {
+    Finding { verdict, text }
+}
+
+/// Checks whether a node with this URL could work on this machine. Takes a few seconds.
+///
+/// # Errors
+/// When no port can be had for the check.
+pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
+    let (mut all, mut addresses) = (Vec::new(), Vec::new());
+    for (seed, found) in
+        url.seeds.iter().zip(join_all(url.seeds.iter().map(|it| resolve(it, None))).await)
+    {
+        match found {
+            Ok(found) if seed.parse::<SocketAddr>().is_ok() => addresses.extend(found),
+            Ok(found) => {
+                let list =
+                    found.iter().map(|it| it.ip().to_string()).collect::<Vec<_>>().join(", ");
+                all.push(finding(Verdict::Good, format!("DNS: {seed} is {list}")));
+                addresses.extend(found);
+            }
+            Err(why) => {
+                all.push(finding(Verdict::Bad, format!("DNS: {seed} cannot be resolved: {why}")))
+            }
+        }
+    }
+    let first = match address::choose(&addresses) {
+        Ok(first) => first,
+        Err(why) => {
+            return Ok([all, vec![finding(Verdict::Bad, format!("own address: {why}"))]].concat());
+        }
+    };
+    let (transport, _incoming) = listen(url, first).await?;
+    all.push(finding(
+        Verdict::Good,
+        format!("own address: the next process here gets {}", transport.advertised()),
+    ));
+    let addresses: BTreeSet<_> =
+        addresses.into_iter().filter(|it| it.is_ipv4() == first.is_ipv4()).collect();
+    let checked = join_all(addresses.into_iter().map(|it| check(&transport, it))).await;
+    transport.close("checked").await;
+    let formations: BTreeSet<_> =
+        checked.iter().filter_map(|(_, formation)| formation.clone()).collect();
+    all.extend(checked.into_iter().flat_map(|(findings, _)| findings));
+    if formations.len() > 1 {
+        all.push(finding(
+            Verdict::Bad,
+            format!("the fleet is split: the seeds are in {} clusters", formations.len()),
+        ));
+    }
+    Ok(all)
+}
+
+/// Listens where the next process would, so that the seeds dial back through the same firewall rule.
+async fn listen(url: &Url, first: SocketAddr) -> Result<(Transport, transport::Incoming), Error> {
+    let mut config = Config::default();
+    url.apply(&mut config);
+    let (socket, listen) = address::bind(first)?;
+    let rng_seed = random()?;
+    let [a, b, c, d, e, f, g, h, ..] = random()?;
+    let identity = Identity {
+        cluster: config.cluster.id.clone(),
+        node: NodeId::from_random(u64::from_le_bytes([a, b, c, d, e, f, g, h])),
+        name: "doctor".to_owned(),
+        advertise: url.advertise.map(|ip| SocketAddr::new(ip, listen.port())),
+        settings: config.cluster.settings(),
+    };
+    let credentials = config.credentials(rng_seed).map_err(crate::node::StartError::Config)?;
+    let parts = Parts { socket: Socket::Real(socket), rng_seed };
+    let started = Transport::start(config.transport, credentials, identity, parts).await?;
+    let (release, supported) = (env!("CARGO_PKG_VERSION").to_owned(), Level::NEWEST.number());
+    started.0.set_terms(Terms {
+        release,
+        supported,
+        is_settled: false,
+        ..Terms::fixed(config.cluster.settings())
+    });
+    Ok(started)
+}
+
+/// Checks one seed. Gives its formation too, if it has one.
+async fn check(transport: &Transport, address: SocketAddr) -> (Vec<Finding>, Option<String>) {
+    let about = |verdict, text: String| finding(verdict, format!("{address}: {text}"));
+    let reached = match transport.reach(address).await {
+        Ok(Some(reached)) => reached,
+        Ok(None) => {
+            return (
+                vec![about(
+                    Verdict::Doubtful,
+                    "no node runs at this seed, which is this machine".to_owned(),
+                )],
+                None,
+            );
+        }
+        Err(transport::Error::Refused { reason, .. }) => {
+            return (vec![about(Verdict::Bad, format!("it refuses this URL: {reason}"))], None);
+        }
+        Err(_) => {
+            let text = "no answer: no node runs there, a firewall drops UDP, or the path carries no packet of 1200 bytes";
+            return (vec![about(Verdict::Bad, text.to_owned())], None);
+        }
+    };
+    let (peer, own) = (Peer { id: Some(reached.remote.id), address }, transport.advertised());
+    let (report, ()) =
+        tokio::join!(probe(transport, &peer, own, ANSWER_MAX), tokio::time::sleep(SIZING));
+    let Reached { remote, terms, round_trip, packet_max } =
+        transport.reach(address).await.ok().flatten().unwrap_or(reached);
+    let (name, release, level) = (remote.name, terms.release, terms.level);
+    let is_far = round_trip > ROUND_TRIP_MAX;
+    let mut all = vec![
+        about(
+            Verdict::Good,
+            format!("node {name} takes the secret; quorate {release}, feature level {level}"),
+        ),
+        about(
+            if is_far { Verdict::Doubtful } else { Verdict::Good },
+            format!(
+                "round trip {:.1} ms; packets of {packet_max} bytes arrive",
+                round_trip.as_secs_f64() * 1e3
+            ),
+        ),
+    ];
+    let Some(report) = report else {
+        all.push(about(
+            Verdict::Doubtful,
+            "it does not dial back; release 0.2.0 cannot".to_owned(),
+        ));
+        return (all, None);
+    };
+    all.push(match report.has_called_back {
+        true => about(Verdict::Good, format!("it reaches this machine at {own}")),
+        false => about(Verdict::Bad, format!("it cannot reach this machine at {own}: a firewall drops UDP, or the address is translated (see the option advertise)")),
+    });
+    all.push(match (report.formation, report.leader) {
+        (Some(formation), Some((_, leader))) => {
+            about(Verdict::Good, format!("its cluster {formation} is led by node {}", leader.name))
+        }
+        (Some(formation), None) => {
+            about(Verdict::Bad, format!("its cluster {formation} has no leader; see its /readyz"))
+        }
+        (None, _) => about(Verdict::Doubtful, "it is in no cluster yet".to_owned()),
+    });
+    (all, report.formation.map(|formation| formation.to_string()))
+}
