@@ -29,7 +29,10 @@ fn give_memory_back() {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let done = match arguments.command {
-        Some(Command::Keygen) => cli::keygen().and_then(|text| cli::answer(&text)),
+        Some(Command::Keygen(flags)) => {
+            cli::keygen(flags.url.as_deref()).and_then(|text| cli::answer(&text))
+        }
+        Some(Command::Doctor(flags)) => cli::doctor::doctor(&flags),
         Some(Command::Status(flags)) if flags.watch => cli::status::watch(&flags),
         Some(Command::Status(flags)) => {
             cli::status::status(&flags).and_then(|text| cli::answer(&text))

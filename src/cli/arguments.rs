@@ -19,7 +19,7 @@ use serde::de::value::StrDeserializer;
     version,
     about = "An embedded cluster for game servers: agreed state and messages, with the Redis protocol",
     after_help = "Without a command: serve. A one-node cluster with RESP on 127.0.0.1:6379 and HTTP on \
-                  127.0.0.1:7380.\nLogs go to standard error; QUORATE_LOG sets their level (error, warn, info, debug, trace).",
+                  127.0.0.1:7380.\nWith QUORATE_URL it is a node of that fleet, and takes the next ports if these are taken.\nLogs go to standard error; QUORATE_LOG sets their level (error, warn, info, debug, trace).",
     args_conflicts_with_subcommands = true
 )]
 pub(crate) struct Arguments {
@@ -38,8 +38,10 @@ pub(crate) enum Command {
     Serve(Box<Serve>),
     /// Run a whole cluster on this machine, for trying it
     Dev(Dev),
-    /// Write a new cluster secret to standard output
-    Keygen,
+    /// Write a new cluster secret to standard output, or a whole QUORATE_URL
+    Keygen(Keygen),
+    /// Check a QUORATE_URL from this machine: DNS, UDP both ways, packet size, secret, versions, round trips
+    Doctor(Doctor),
     /// Show members, voters, leader, sessions and lag of a running node
     Status(Status),
     /// Have the cluster formed anew from one node, when the majority of the voters is gone for good
@@ -58,6 +60,16 @@ pub(crate) struct Serve {
     /// The configuration file; config/node.toml in the sources explains every key
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     pub(crate) config: Option<PathBuf>,
+    /// The fleet, equal on every machine: quorate://SECRET@HOST[:7370][,HOST]...[/CLUSTER][?option=value]. Other users can read a
+    /// command line, so prefer the environment [default: QUORATE_URL]
+    #[arg(id = "fleet", long = "url", value_name = "URL", conflicts_with_all = ["seeds", "secret_file"])]
+    pub(crate) fleet: Option<String>,
+    /// Never found a cluster; wait for one to join
+    #[arg(long)]
+    pub(crate) join_only: bool,
+    /// Never take a vote
+    #[arg(long)]
+    pub(crate) no_vote: bool,
     /// The name of this node in status and logs
     #[arg(long)]
     pub(crate) name: Option<String>,
@@ -147,6 +159,22 @@ pub(crate) struct Follow {
     /// The flags of the node.
     #[command(flatten)]
     pub(crate) serve: Serve,
+}
+
+/// The flags of `keygen`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Keygen {
+    /// Write a QUORATE_URL for these seeds: HOST[:PORT][,HOST[:PORT]]...[/CLUSTER][?option=value]
+    #[arg(long, value_name = "HOSTS", num_args = 0..=1, default_missing_value = "127.0.0.1")]
+    pub(crate) url: Option<String>,
+}
+
+/// The arguments of `doctor`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct Doctor {
+    /// The URL to check [default: QUORATE_URL]
+    #[arg(value_name = "URL")]
+    pub(crate) url: Option<String>,
 }
 
 /// The flags of `dev`.

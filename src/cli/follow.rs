@@ -10,17 +10,17 @@ use super::{Failure, serve, settings};
 
 /// Runs a node with a bridge until a signal asks it to leave.
 pub(crate) fn run(flags: &Follow) -> Result<(), Failure> {
-    let mut settings = settings::settings(&flags.serve)?;
+    let (mut settings, url) = settings::with_url(&flags.serve)?;
     settings.bridge.url.clone_from(&flags.url);
     settings.bridge.write_back |= flags.write_back;
-    serve::run(settings, &flags.serve)
+    serve::run((settings, url), &flags.serve)
 }
 
 /// Gives a bridge the order that the flags name, if any. Gives its status.
 pub(crate) fn steer(flags: &Follow) -> Result<String, Failure> {
     let mut address = match flags.serve.http {
         Some(address) => address,
-        None => settings::settings(&flags.serve)?.http.listen,
+        None => settings::with_url(&flags.serve)?.0.http.listen,
     };
     if address.ip().is_unspecified() {
         address.set_ip(Ipv4Addr::LOCALHOST.into());

@@ -6,6 +6,7 @@
 pub(crate) mod arguments;
 pub(crate) mod backup;
 pub(crate) mod dev;
+pub(crate) mod doctor;
 pub(crate) mod files;
 pub(crate) mod follow;
 mod operator;
@@ -17,6 +18,7 @@ pub(crate) mod status;
 use std::io::{self, Write};
 
 use quorate::node::StartError;
+use quorate::node::config::Url;
 use quorate::rendezvous;
 use quorate::transport::Secret;
 use rand::TryRng;
@@ -54,9 +56,12 @@ pub(crate) fn random_bytes() -> Result<[u8; 32], Failure> {
     Ok(bytes)
 }
 
-/// Makes a new cluster secret: 64 hexadecimal digits and a line end.
-pub(crate) fn keygen() -> Result<String, Failure> {
-    Ok(format!("{}\n", Secret::generate(random_bytes()?).to_text()))
+/// Makes a new cluster secret, 64 hexadecimal digits, and a line end. With `hosts`, a URL that has it.
+pub(crate) fn keygen(hosts: Option<&str>) -> Result<String, Failure> {
+    let secret = Secret::generate(random_bytes()?).to_text();
+    let Some(hosts) = hosts else { return Ok(format!("{secret}\n")) };
+    let url = format!("quorate://{secret}@{hosts}\n");
+    url.parse::<Url>().map(|_| url).map_err(|error| Failure::Usage(error.to_string()))
 }
 
 /// Writes an answer to standard output.
@@ -74,9 +79,13 @@ mod tests {
 
     #[test]
     fn keygen_makes_a_secret_that_a_node_takes_and_never_the_same() {
-        let (one, other) = (keygen().unwrap(), keygen().unwrap());
+        let (one, other) = (keygen(None).unwrap(), keygen(None).unwrap());
         assert!(one.len() == 65 && one.ends_with('\n') && one != other);
         assert!(Secret::from_text(&one).is_ok());
+        assert!(
+            keygen(Some("a,b/game")).unwrap().parse::<Url>().is_ok()
+                && keygen(Some("a b")).is_err()
+        );
     }
 
     #[test]

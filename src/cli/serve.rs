@@ -4,13 +4,14 @@
 //! failure; a signal ends it with a leave, and a second signal at once.
 
 use std::convert::Infallible;
-use std::fmt;
 use std::future::Future;
 use std::net::SocketAddr;
+use std::{fmt, io};
 
 use quorate::adapters::{http, resp};
 use quorate::bridge::Bridge;
 use quorate::node::Node;
+use quorate::node::config::Url;
 use quorate::rendezvous;
 use tokio::runtime::{Builder, Runtime};
 use tokio::signal::unix::{Signal, SignalKind, signal};
@@ -21,18 +22,23 @@ use super::{Failure, files, settings};
 
 /// Runs one node until a signal asks it to leave.
 pub(crate) fn serve(flags: &Serve) -> Result<(), Failure> {
-    run(settings::settings(flags)?, flags)
+    run(settings::with_url(flags)?, flags)
 }
 
 /// The same, with settings that were read already.
-pub(crate) fn run(settings: Settings, flags: &Serve) -> Result<(), Failure> {
+pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Result<(), Failure> {
     let mut options = rendezvous::Options::default();
     if let Some(time) = flags.keep_state {
         options = options.keep_state(time);
     }
-    let meeting = flags.rendezvous.as_deref().map(|name| (name, options));
+    let cluster = settings.cluster.id.to_string();
+    let name = flags.rendezvous.as_deref().or(url.is_some().then_some(cluster.as_str()));
+    if let Some(url) = url {
+        options = options.url(url);
+    }
+    let meeting = name.map(|name| (name, options));
     if !settings.can_be_joined() && meeting.is_none() {
-        tracing::info!("no secret is given, so that no other node can join (see --secret-file)");
+        tracing::info!("no secret is given, so that no other node can join (see QUORATE_URL)");
     }
     // Each client of a bridge has a connection to Redis.
     let sides = if settings.bridge.url.is_some() { 2 } else { 1 };
@@ -105,7 +111,7 @@ impl Running {
         let (config, resp, http) = settings.split();
         let node = match meeting {
             Some((name, options)) => {
-                options.start(name, config).await.map_err(|error| Failure::of_meeting(&error))
+                options.begin(name, config).await.map_err(|error| Failure::of_meeting(&error))
             }
             None => Node::start(config).await.map_err(|error| Failure::of_node(&error)),
         }?;
@@ -120,15 +126,25 @@ impl Running {
     async fn open(&mut self, resp: resp::Config, http: http::Config) -> Result<(), Failure> {
         let usage = |error: &dyn fmt::Display| Failure::Usage(error.to_string());
         self.bridge = Bridge::start(&self.node).map_err(|error| usage(&error))?;
+        let (node, bridge) = (&self.node, &self.bridge);
+        let is_fleet = node.config().cluster.bootstrap_expect == 0;
         if http.enabled {
-            let server =
-                http::Server::bind_with(self.node.clone(), self.bridge.clone(), &http).await;
-            self.http = Some(server.map_err(|error| usage(&error))?);
+            let may_move = is_fleet && http.listen == http::Config::default().listen;
+            let bind = async |listen| {
+                let config = http::Config { listen, ..http.clone() };
+                http::Server::bind_with(node.clone(), bridge.clone(), &config).await
+            };
+            self.http =
+                Some(first_free(http.listen, may_move, bind).await.map_err(|error| usage(&error))?);
         }
         if resp.enabled {
-            let server =
-                resp::Server::bind_with(self.node.clone(), self.bridge.clone(), resp).await;
-            self.resp = Some(server.map_err(|error| usage(&error))?);
+            let may_move = is_fleet && resp.listen == resp::Config::default().listen;
+            let bind = async |listen| {
+                let config = resp::Config { listen, ..resp.clone() };
+                resp::Server::bind_with(node.clone(), bridge.clone(), config).await
+            };
+            self.resp =
+                Some(first_free(resp.listen, may_move, bind).await.map_err(|error| usage(&error))?);
         }
         Ok(())
     }
@@ -164,6 +180,27 @@ impl Running {
         }
         self.node.leave().await;
         drop(self.http);
+    }
+}
+
+/// Opens a port. With `may_move` it takes the next one while the address is in use, as several processes of a machine need.
+async fn first_free<T, E: std::error::Error>(
+    mut address: SocketAddr,
+    may_move: bool,
+    bind: impl AsyncFn(SocketAddr) -> Result<T, E>,
+) -> Result<T, E> {
+    let last = address.port().saturating_add(if may_move { 255 } else { 0 });
+    let is_in_use = |error: &E| {
+        let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+        cause.is_some_and(|cause| cause.kind() == io::ErrorKind::AddrInUse)
+    };
+    loop {
+        match bind(address).await {
+            Err(error) if address.port() < last && is_in_use(&error) => {
+                address.set_port(address.port() + 1)
+            }
+            opened => return opened,
+        }
     }
 }
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use quorate::adapters::{http, resp};
 use quorate::bridge::Bridge;
 use quorate::codec;
-use quorate::node::config::File;
+use quorate::node::config::{File, Url};
 
 use super::Failure;
 use super::arguments::Serve;
@@ -19,24 +19,37 @@ pub(crate) type Settings = File<resp::Config, http::Config>;
 /// A configuration file above this size is not one.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Reads the file, if one is named, and lays the flags over it.
-pub(crate) fn settings(flags: &Serve) -> Result<Settings, Failure> {
+#[cfg(test)]
+fn settings(flags: &Serve) -> Result<Settings, Failure> {
+    with_url(flags).map(|(settings, _)| settings)
+}
+
+/// Reads the file, if one is named, and lays the flags and the URL over it. Gives the URL too.
+pub(crate) fn with_url(flags: &Serve) -> Result<(Settings, Option<Url>), Failure> {
     let mut settings = match &flags.config {
         Some(path) => read(path)?,
         None => Settings::default(),
     };
     lay_over(&mut settings, flags)?;
+    let url = flags
+        .fleet
+        .as_deref()
+        .map_or_else(|| Url::from_env_for(&settings), |it| it.parse().map(Some));
+    let url = url.map_err(|error| Failure::Usage(error.to_string()))?;
+    if let Some(url) = &url {
+        url.apply(&mut settings);
+    }
     let place =
         flags.config.as_deref().map_or(String::new(), |path| format!("{}: ", path.display()));
     settings.check().map_err(|error| Failure::Usage(format!("{place}{error}")))?;
     settings.resp.check().map_err(|error| Failure::Usage(format!("{place}{error}")))?;
     Bridge::check(&settings.bridge).map_err(|error| Failure::Usage(format!("{place}{error}")))?;
-    Ok(settings)
+    Ok((settings, url))
 }
 
 /// Checks a configuration file as `serve` would.
 pub(crate) fn check_config(path: &Path) -> Result<(), Failure> {
-    settings(&Serve { config: Some(path.to_owned()), ..Serve::default() }).map(|_| ())
+    with_url(&Serve { config: Some(path.to_owned()), ..Serve::default() }).map(|_| ())
 }
 
 fn read(path: &Path) -> Result<Settings, Failure> {
@@ -59,6 +72,8 @@ fn lay_over(settings: &mut Settings, flags: &Serve) -> Result<(), Failure> {
     if !flags.seeds.is_empty() {
         node.seeds.clone_from(&flags.seeds);
     }
+    cluster.join_only |= flags.join_only;
+    node.vote &= !flags.no_vote;
     node.restore.clone_from(&flags.restore);
     if let Some(listen) = flags.listen {
         node.listen = listen;

@@ -77,6 +77,9 @@ fn table(answer: &Value) -> String {
     ] {
         text.push_str(&format!("{label:<9} {value}\n"));
     }
+    for problem in answer.pointer("/problems").and_then(Value::as_array).into_iter().flatten() {
+        text.push_str(&format!("problem   {}\n", shown(Some(problem))));
+    }
     let mut rows = vec![["ID", "NAME", "ADDRESS", "ROLE", "ALIVE", "BOUND"].map(str::to_owned)];
     for member in answer.pointer("/members").and_then(Value::as_array).into_iter().flatten() {
         rows.push(
