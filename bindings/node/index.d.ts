@@ -7,8 +7,14 @@ import type { EventEmitter } from "node:events";
 
 export * from "./lib/driver";
 
-/** How a node finds its cluster and what it is called. Without any option it meets the other processes of this user on this machine. */
+/** How a node finds its cluster and what it is called. Without any option it joins the fleet of `QUORATE_URL`, or else meets the other processes of this user on this machine. */
 export interface NodeOptions {
+  /** The fleet, equal on every machine: `quorate://SECRET@HOST[:7370][,HOST]…[/CLUSTER][?option=value]`. Default `QUORATE_URL`. */
+  url?: string;
+  /** Never found a cluster; wait for one to join. */
+  joinOnly?: boolean;
+  /** With `false`, this node never takes a vote. */
+  vote?: boolean;
   /** The name of the cluster: 1 to 63 of a-z, 0-9 and '-'. Default `quorate`. Nodes of other names refuse each other. */
   cluster?: string;
   /** The name of this node in status and logs, in the same form. Default its id. */

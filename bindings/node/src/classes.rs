@@ -226,7 +226,7 @@ async fn start(config: quorate::Config, way: Way, stage: watch::Sender<Stage>, p
         Way::Together(options) => {
             let name = config.cluster.id.clone();
             options
-                .start(name.as_str(), config)
+                .begin(name.as_str(), config)
                 .await
                 .map_err(|error| (error.is_configuration(), error.to_string()))
         }
@@ -235,8 +235,11 @@ async fn start(config: quorate::Config, way: Way, stage: watch::Sender<Stage>, p
         Ok(node) => {
             tokio::spawn(listen::tell(node.clone(), Arc::clone(&port)));
             stage.send_replace(Stage::Joining(node.clone()));
-            node.ready().await;
-            Stage::Ready(node)
+            tokio::select! {
+                biased;
+                () = node.ready() => Stage::Ready(node),
+                why = node.stopped() => Stage::Failed(Failure::new("START", why)),
+            }
         }
         Err((is_configuration, text)) => {
             let value = listen::stopped(text.clone(), false);

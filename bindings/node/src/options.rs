@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate::node::config::Url;
 use quorate::transport::Secret;
 use quorate::{Config, rendezvous};
 use serde::Deserialize;
@@ -18,6 +19,7 @@ use crate::value::Failure;
 pub(crate) struct Options {
     /// The text of a configuration file, which the other options go before.
     config: Option<String>,
+    url: Option<String>,
     cluster: Option<String>,
     name: Option<String>,
     listen: Option<String>,
@@ -30,6 +32,8 @@ pub(crate) struct Options {
     zone: Option<String>,
     bootstrap_expect: Option<u16>,
     keep_state_ms: Option<u64>,
+    join_only: bool,
+    vote: Option<bool>,
     alone: bool,
 }
 
@@ -46,8 +50,8 @@ enum Seeds {
 pub(crate) enum Way {
     /// By what the configuration says: seeds, or none for a cluster of one.
     Configured,
-    /// Together with the other processes of this user on this machine.
-    Together(rendezvous::Options),
+    /// Together with the other processes of this user on this machine, and with a URL those of other machines.
+    Together(Box<rendezvous::Options>),
 }
 
 /// Reads options as JSON.
@@ -58,11 +62,23 @@ pub(crate) fn read(json: &str) -> Result<(Config, Way), Failure> {
         None => Config::default(),
     };
     fill(&mut config, &options)?;
-    let is_told = !config.node.seeds.is_empty()
-        || config.node.data_dir.is_some()
-        || config.cluster.bootstrap_expect > 1
-        || config.can_be_joined();
+    let url = match (&options.url, options.alone) {
+        (Some(_), true) => return Err(refused(&"url and alone exclude each other")),
+        (Some(text), false) => text.parse().map(Some),
+        (None, true) => Ok(None),
+        (None, false) => Url::from_env_for(&config),
+    };
+    let url = url.map_err(|error| refused(&error))?;
+    let is_told = url.is_none()
+        && (!config.node.seeds.is_empty()
+            || config.node.data_dir.is_some()
+            || config.cluster.bootstrap_expect > 1
+            || config.can_be_joined());
     let mut meeting = rendezvous::Options::default();
+    if let Some(url) = url {
+        url.apply(&mut config);
+        meeting = meeting.url(url);
+    }
     if let Some(time) = options.keep_state_ms {
         if options.alone || is_told {
             let text = "keepStateMs is for processes that find each other by themselves; give dataDir instead";
@@ -70,7 +86,8 @@ pub(crate) fn read(json: &str) -> Result<(Config, Way), Failure> {
         }
         meeting = meeting.keep_state(Duration::from_millis(time));
     }
-    let way = if options.alone || is_told { Way::Configured } else { Way::Together(meeting) };
+    let way =
+        if options.alone || is_told { Way::Configured } else { Way::Together(Box::new(meeting)) };
     config.check().map_err(|error| refused(&error))?;
     Ok((config, way))
 }
@@ -110,6 +127,8 @@ fn fill(config: &mut Config, options: &Options) -> Result<(), Failure> {
     if let Some(zone) = &options.zone {
         node.zone.clone_from(zone);
     }
+    cluster.join_only |= options.join_only;
+    node.vote = options.vote.unwrap_or(node.vote);
     if let Some(count) = options.bootstrap_expect {
         cluster.bootstrap_expect = count;
     }
