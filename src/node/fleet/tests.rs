@@ -1,1 +1,314 @@
-//! x
+//! Fleets on an in-memory network under a paused clock: founding, splits, proof, distance, problems.
+//!
+//! Owns machines that crash and are cut off. Invariant: every wait has a deadline.
+
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::command::Reply;
+use crate::host::{MemoryHost, Place};
+use crate::node::bound_tests::{bulk, until};
+use crate::node::config::LostMajority;
+use crate::node::status::{Role, State};
+use crate::node::tests::{PATIENCE, ask, command, config};
+use crate::node::{Config, Node, Parts};
+use crate::storage::SimDisk;
+use crate::time::{Clock, Timestamp};
+use crate::transport::{Link, MemoryNetwork, Socket};
+
+/// A machine and a port on it.
+type Seat = (u8, u16);
+
+fn address((machine, port): Seat) -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, machine], 7000 + port))
+}
+
+struct World {
+    network: MemoryNetwork,
+    began: Instant,
+    machines: Vec<MemoryHost>,
+    starts: u8,
+    /// The settings of all nodes.
+    config: Config,
+    is_durable: bool,
+}
+
+impl World {
+    fn new(seeds: &[u8]) -> Self {
+        let (network, config) = (MemoryNetwork::new(1), config(1, seeds, 0));
+        let machines = (0..16).map(MemoryHost::booted).collect();
+        Self { network, began: Instant::now(), machines, starts: 0, config, is_durable: false }
+    }
+
+    async fn start(&mut self, seat: Seat) -> Node {
+        let mut config = self.config.clone();
+        (config.node.listen, config.node.name) = (address(seat), None);
+        config.node.host = Some(format!("machine-{}", seat.0));
+        self.starts += 1;
+        let now = Timestamp::from_millis(1_000_000).saturating_add(self.began.elapsed());
+        let parts = Parts {
+            socket: Socket::Simulated(self.network.socket(address(seat))),
+            clock: Clock::simulated(now),
+            rng_seed: [self.starts; 32],
+            locks: Place::Memory(self.machines[usize::from(seat.0)].clone()),
+            disk: self.is_durable.then(|| std::sync::Arc::new(SimDisk::new()) as _),
+            witness: None,
+        };
+        Node::assemble(config, parts).await.unwrap()
+    }
+
+    /// Starts one node after the other, each on a machine of its own.
+    async fn fleet(&mut self, machines: &[u8]) -> Vec<Node> {
+        let mut nodes = Vec::new();
+        for machine in machines {
+            nodes.push(self.start((*machine, 0)).await);
+            one_cluster(&nodes).await;
+        }
+        wait("the votes are given", || nodes[0].status().voters.len() >= nodes.len().min(3)).await;
+        nodes
+    }
+
+    fn cut(&self, one: &[u8], other: &[u8]) {
+        for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| ((*a, 0), (*b, 0)))) {
+            self.network.cut(address(a), address(b));
+            self.network.cut(address(b), address(a));
+        }
+    }
+
+    fn set_round_trip(&self, one: &[u8], other: &[u8], millis: u64) {
+        let link = Link { delay: Duration::from_millis(millis / 2), ..Link::default() };
+        for (a, b) in one.iter().flat_map(|a| other.iter().map(move |b| ((*a, 0), (*b, 0)))) {
+            self.network.set_link(address(a), address(b), link);
+            self.network.set_link(address(b), address(a), link);
+        }
+    }
+
+    async fn kill(&self, node: &Node) {
+        self.network.remove(node.address());
+        self.machines.iter().for_each(|machine| machine.kill(node.id()));
+        node.0.membership.stop();
+        node.0.consensus.stop().await;
+    }
+}
+
+async fn wait(what: &str, mut holds: impl FnMut() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !holds() {
+        assert!(Instant::now() < deadline, "not in time: {what}");
+        sleep(Duration::from_millis(50)).await;
+    }
+}
+
+/// Sees that something holds for a while of the paused clock.
+async fn stays(what: &str, seconds: u64, mut holds: impl FnMut() -> bool) {
+    for _ in 0..seconds * 10 {
+        assert!(holds(), "not for {seconds} s: {what}");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn formations(nodes: &[Node]) -> BTreeSet<String> {
+    nodes.iter().filter_map(|node| node.status().cluster.formation).collect()
+}
+
+fn is_ready(node: &Node) -> bool {
+    node.status().node.state == State::Ready
+}
+
+async fn one_cluster(nodes: &[Node]) {
+    wait("one cluster", || nodes.iter().all(is_ready) && formations(nodes).len() == 1).await;
+}
+
+fn names(node: &Node, text: &str) -> bool {
+    node.status().problems.iter().any(|problem| problem.contains(text))
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_start_at_once_found_one_cluster_with_or_without_a_count() {
+    for expect in [0, 3] {
+        let mut world = World::new(&[1, 2, 3, 4, 5, 6]);
+        world.config.cluster.bootstrap_expect = expect;
+        // Each half knows itself first.
+        world.set_round_trip(&[1, 2, 3], &[4, 5, 6], 200);
+        let (mut nodes, mut seen) = (Vec::new(), BTreeSet::new());
+        for machine in 1..=6 {
+            nodes.push(world.start((machine, 0)).await);
+        }
+        wait("all are ready", || {
+            seen.extend(formations(&nodes));
+            nodes.iter().all(is_ready)
+        })
+        .await;
+        assert_eq!(seen.len(), 1);
+        for node in &nodes {
+            world.kill(node).await;
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_first_node_without_seeds_waits_for_those_who_call_on_it() {
+    let mut world = World::new(&[]);
+    world.config.cluster.bootstrap_expect = 1;
+    let first = world.fleet(&[1]).await.remove(0);
+    world.config.node.seeds = vec![address((1, 0)).to_string()];
+    let others = world.fleet(&[2, 3]).await;
+    first.leave().await;
+    world.network.remove(first.address());
+    world.config.node.seeds.clear();
+    stays("the others serve", 5, || others.iter().any(is_ready)).await;
+    let again = world.start((1, 0)).await;
+    wait("it is in a cluster", || again.status().cluster.formation.is_some()).await;
+    assert_eq!(formations(&[again]), formations(&others));
+}
+
+#[tokio::test(start_paused = true)]
+async fn who_reaches_no_seed_or_may_only_join_founds_nothing_and_says_why() {
+    let mut world = World::new(&[1, 2]);
+    let outsider = world.start((3, 0)).await;
+    wait("the seeds are named", || names(&outsider, "seed 10.0.0.2:7000 does not answer")).await;
+    assert!(outsider.status().node.reason.unwrap().contains("founds no cluster"));
+    world.kill(&outsider).await;
+    world.config.cluster.join_only = true;
+    let joiner = [world.start((1, 0)).await];
+    stays("no cluster", 20, || formations(&joiner).is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_younger_of_two_clusters_yields_with_its_keys_and_its_bound_state() {
+    let mut world = World::new(&[1, 3]);
+    world.cut(&[1, 2], &[3, 4, 5]);
+    let (old, young) = (world.fleet(&[1, 2]).await, world.fleet(&[3, 4, 5]).await);
+    let kept = formations(&old);
+    for (node, side) in [(&old[1], "old"), (&young[1], "young")] {
+        ask(node, &format!("SET both {side}")).await;
+        ask(node, &format!("SET {side} 1 EX 1000")).await;
+        node.bound().command(command(&format!("HSET rooms {side} 1"))).await.unwrap();
+        node.bound().command(command("INCR players")).await.unwrap();
+    }
+    world.network.heal();
+    let all = [old, young].concat();
+    one_cluster(&all).await;
+    assert_eq!(formations(&all), kept);
+    until(&all[0], "EXISTS old young", &Reply::Integer(2)).await;
+    until(&all[4], "HLEN rooms", &Reply::Integer(2)).await;
+    assert_eq!(ask(&all[2], "GET players").await, bulk("2"));
+    assert_eq!(ask(&all[3], "GET both").await, bulk("old"));
+    assert!(matches!(ask(&all[0], "TTL young").await, Reply::Integer(900..=1000)));
+    wait("the conflict is named", || all.iter().any(|it| names(it, "1 conflict, such as 'both'")))
+        .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn clusters_with_data_folders_stay_apart_and_say_so() {
+    let mut world = World::new(&[1, 2]);
+    world.is_durable = true;
+    world.cut(&[1], &[2]);
+    let all = [world.fleet(&[1]).await, world.fleet(&[2]).await].concat();
+    world.network.heal();
+    wait("both report it", || all.iter().all(|node| names(node, "Neither yields"))).await;
+    assert_eq!(formations(&all).len(), 2);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cut_off_voter_continues_when_told_to_and_returns_to_the_majority() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.config.cluster.lost_majority = LostMajority::Continue;
+    let nodes = world.fleet(&[1, 2, 3]).await;
+    let kept = formations(&nodes);
+    ask(&nodes[0], "MSET done 1 changed 1").await;
+    nodes[0].bound().command(command("SET room mine")).await.unwrap();
+    world.cut(&[1], &[2, 3]);
+    wait("both sides serve", || formations(&nodes).len() == 2 && nodes.iter().all(is_ready)).await;
+    ask(&nodes[0], "SET alone 1").await;
+    ask(&nodes[1], "DEL done").await;
+    ask(&nodes[1], "SET changed 2").await;
+    world.network.heal();
+    one_cluster(&nodes).await;
+    assert_eq!(formations(&nodes), kept);
+    until(&nodes[2], "EXISTS alone room", &Reply::Integer(2)).await;
+    assert_eq!(
+        ask(&nodes[0], "MGET done changed").await,
+        Reply::Array(vec![Reply::Nil, bulk("2")])
+    );
+    wait("it votes again", || nodes[1].status().voters.len() == 3).await;
+    assert!(nodes.iter().all(|node| node.status().problems.is_empty()));
+}
+
+#[tokio::test(start_paused = true)]
+async fn survivors_wait_without_proof_and_go_on_when_the_machines_are_back() {
+    let mut world = World::new(&[1, 2, 3]);
+    let nodes = world.fleet(&[1, 2, 3]).await;
+    ask(&nodes[2], "SET kept 1").await;
+    world.kill(&nodes[0]).await;
+    world.kill(&nodes[1]).await;
+    let remedy = || nodes[2].status().node.reason.is_some_and(|it| it.contains("quorate recover"));
+    wait("the remedy is named", remedy).await;
+    // One has the lock of the dead process. The other has been started again, and has nothing.
+    let restarted = world.start((1, 1)).await;
+    stays("one proof is not enough", 15, remedy).await;
+    world.machines[2] = MemoryHost::booted(99);
+    let rebooted = world.start((2, 1)).await;
+    one_cluster(&[nodes[2].clone(), restarted, rebooted.clone()]).await;
+    assert_eq!(ask(&rebooted, "GET kept").await, bulk("1"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn voters_far_apart_keep_their_leader() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.set_round_trip(&[1, 2], &[2, 3], 200);
+    let nodes = world.fleet(&[1, 2, 3]).await;
+    let mut since = (0, Instant::now());
+    wait("a term lasts for 30 s", || {
+        let term = nodes[0].status().raft.term;
+        if term != since.0 || !nodes.iter().all(is_ready) {
+            since = (term, Instant::now());
+        }
+        since.1.elapsed() > Duration::from_secs(30)
+    })
+    .await;
+    assert_eq!(ask(&nodes[2], "INCR n").await, Reply::Integer(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn votes_move_to_the_main_region_and_never_to_a_node_that_must_not_vote() {
+    let mut world = World::new(&[1]);
+    world.set_round_trip(&[1], &[2, 3, 4, 5], 80);
+    let far = world.fleet(&[1]).await;
+    world.config.node.vote = false;
+    let never = world.start((2, 0)).await;
+    world.config.node.vote = true;
+    let near = world.fleet(&[3, 4, 5]).await;
+    let expected: BTreeSet<_> = near.iter().map(Node::id).collect();
+    wait("the near nodes vote", || {
+        assert_eq!(never.status().raft.role, Role::Observer);
+        far[0].status().voters.into_iter().collect::<BTreeSet<_>>() == expected
+    })
+    .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn five_machines_have_five_votes_and_a_blocked_link_is_named() {
+    let mut world = World::new(&[1]);
+    let nodes = world.fleet(&[1, 2, 3, 4, 5]).await;
+    wait("five vote", || nodes[0].status().voters.len() == 5).await;
+    world.cut(&[4], &[5]);
+    wait("the link is named", || names(&nodes[3], "at 10.0.0.5:7000, which reaches the leader"))
+        .await;
+    world.network.heal();
+    wait("it is forgotten", || nodes[3].status().problems.is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wrong_advertised_address_is_named_on_both_sides() {
+    let mut world = World::new(&[1]);
+    let seed = world.fleet(&[1]).await.remove(0);
+    world.config.node.advertise = Some(address((9, 0)));
+    let wrong = world.start((2, 0)).await;
+    wait("the node names it", || names(&wrong, "does not reach this node at 10.0.0.9:7000")).await;
+    wait("the seed names it", || names(&seed, "advertised address 10.0.0.9:7000")).await;
+    assert!(formations(&[wrong]).is_empty());
+}

@@ -10,17 +10,21 @@ use super::*;
 use crate::host::Evidence;
 use crate::rendezvous::journal_files::JournalName;
 
-struct Process {
-    runtime: Runtime,
-    node: Node,
+pub(super) struct Process {
+    pub(super) runtime: Runtime,
+    pub(super) node: Node,
     /// The process stands still until this is dropped.
     stop: Option<SyncSender<()>>,
 }
 
 impl Process {
     fn start(folder: &Path) -> Self {
+        Self::of(join(folder))
+    }
+
+    pub(super) fn of(node: impl Future<Output = Node>) -> Self {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
-        let node = runtime.block_on(join(folder));
+        let node = runtime.block_on(node);
         Self { runtime, node, stop: None }
     }
 
@@ -34,7 +38,7 @@ impl Process {
         (a, b)
     }
 
-    fn stop(&mut self) {
+    pub(super) fn stop(&mut self) {
         let ((stop, stopped), (tell, told)) = (sync_channel(0), sync_channel(0));
         self.runtime.spawn(async move {
             tell.send(()).unwrap();
@@ -44,25 +48,25 @@ impl Process {
         self.stop = Some(stop);
     }
 
-    fn wake(&mut self) {
+    pub(super) fn wake(&mut self) {
         self.stop = None;
     }
 
     /// Writes until a write is acknowledged.
-    fn set(&self, key: &str) {
+    pub(super) fn set(&self, key: &str) {
         let write = command(&format!("SET {key} 1"));
         let written = async { while self.node.command(write.clone()).await.is_err() {} };
         self.runtime.block_on(async { timeout(DEADLINE, written).await }).unwrap();
     }
 
     #[track_caller]
-    fn has(&self, keys: &[&str]) {
+    pub(super) fn has(&self, keys: &[&str]) {
         for key in keys {
             assert!(self.runtime.block_on(has(&self.node, key)), "{key} is lost");
         }
     }
 
-    fn kill(self) {
+    pub(super) fn kill(self) {
         let Self { runtime, node, stop } = self;
         let host = node.consensus().host();
         runtime.shutdown_background();

@@ -2,6 +2,7 @@
 //!
 //! Owns the promises of the room. Invariant: every wait has a deadline.
 
+mod fleet;
 mod kills;
 mod unreadable;
 

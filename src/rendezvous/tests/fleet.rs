@@ -1,0 +1,94 @@
+//! Real nodes with one URL, on machines that are folders of their own.
+//!
+//! Owns what a machine keeps for its fleet: the port of the seed, journals, the saved state. Invariant: every wait has a deadline.
+
+use std::net::UdpSocket;
+
+use super::kills::Process;
+use super::*;
+use crate::node::config::Url;
+
+/// A URL with a port that was free a moment ago, on a loopback address that no other test uses.
+fn url(test: u8) -> Url {
+    let ip = if cfg!(target_os = "linux") { [127, 0, 38, test] } else { [127, 0, 0, 1] };
+    let address =
+        UdpSocket::bind(std::net::SocketAddr::from((ip, 0))).unwrap().local_addr().unwrap();
+    format!("quorate://{}@{address}/game", "5e".repeat(32)).parse().unwrap()
+}
+
+fn start((_, folder): &(TempDir, PathBuf), url: &Url) -> Process {
+    let mut config = Config::default();
+    config.node.host = Some(folder.display().to_string());
+    let options = Options::default().folder(folder).url(url.clone());
+    Process::of(async {
+        timeout(DEADLINE * 2, options.start("other", config)).await.unwrap().unwrap()
+    })
+}
+
+#[test]
+fn a_machine_stays_a_seed_when_its_first_process_ends() {
+    let (url, a, b) = (url(1), folder(), folder());
+    let (first, second) = (start(&a, &url), start(&a, &url));
+    let seed = first.node.address();
+    assert_eq!(
+        (seed.to_string(), first.node.config().cluster.id.as_str()),
+        (url.seeds[0].clone(), "game")
+    );
+    second.set("before");
+    first.runtime.block_on(first.node.leave());
+    first.kill();
+    let answers = async {
+        while examine(&url).await.unwrap().iter().any(|it| it.verdict != Verdict::Good) {
+            until(|| UdpSocket::bind(seed).is_err()).await;
+        }
+    };
+    second.runtime.block_on(async { timeout(DEADLINE, answers).await }).unwrap();
+    let third = start(&b, &url);
+    assert_eq!(formation(&third.node), formation(&second.node));
+    third.has(&["before"]);
+    let found = third.runtime.block_on(examine(&url)).unwrap();
+    assert!(found.len() == 5 && found.iter().all(|it| it.verdict == Verdict::Good), "{found:#?}");
+    let other: Url = format!("quorate://{}@{seed}/game", "6f".repeat(32)).parse().unwrap();
+    let found = third.runtime.block_on(examine(&other)).unwrap();
+    assert!(
+        found.iter().any(|it| it.verdict == Verdict::Bad && it.text.contains("secret")),
+        "{found:#?}"
+    );
+}
+
+#[test]
+fn the_state_outlives_a_kill_and_a_stop_of_the_whole_fleet() {
+    let (url, a) = (url(2), folder());
+    let first = start(&a, &url);
+    first.set("killed");
+    first.kill();
+    let second = start(&a, &url);
+    second.set("stopped");
+    second.runtime.block_on(second.node.leave());
+    second.kill();
+    start(&a, &url).has(&["killed", "stopped"]);
+}
+
+#[test]
+fn a_crashed_machine_brings_back_the_writes_that_only_its_journals_have() {
+    let (url, a, b) = (url(3), folder(), folder());
+    let (one, two, mut survivor) = (start(&a, &url), start(&a, &url), start(&b, &url));
+    one.runtime.block_on(until(|| survivor.node.status().voters.len() == 3));
+    survivor.set("everywhere");
+    survivor.stop();
+    // Its links end, so that nothing waits in its socket.
+    let is_apart =
+        || one.node.status().lanes.iter().all(|it| it.peer != survivor.node.id() || !it.up);
+    one.runtime.block_on(until(|| is_apart() && one.node.status().sessions == 2));
+    one.set("here");
+    one.kill();
+    two.kill();
+    survivor.wake();
+    let restarted = start(&a, &url);
+    restarted.has(&["everywhere"]);
+    survivor.set("after");
+    assert_eq!(
+        survivor.runtime.block_on(survivor.node.command(command("DBSIZE"))),
+        Ok(Reply::Integer(3))
+    );
+}
