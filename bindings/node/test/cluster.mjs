@@ -59,8 +59,8 @@ export async function cluster(t, count) {
 }
 
 /** Starts processes at once, which meet in a folder; they end with the test `t`. */
-export async function meeting(t, folder, options) {
-  const members = options.map((own) => new Member(own, { QUORATE_RENDEZVOUS: folder }));
+export async function meeting(t, folder, options, env = {}) {
+  const members = options.map((own) => new Member(own, { QUORATE_RENDEZVOUS: folder, ...env }));
   t.after(() => Promise.all(members.map((member) => member.kill())));
   await Promise.all(members.map((member) => member.call("node.ready")));
   return members;

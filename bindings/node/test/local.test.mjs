@@ -74,3 +74,8 @@ test("an addon that cannot be loaded is an error", async (t) => {
   assert.equal(code, 1);
   assert.match(err, new RegExp(`addon of quorate for ${platform}, .*a.node, cannot be loaded`));
 });
+
+test("a fleet in the environment is refused", async () => {
+  const program = `process.env.QUORATE_URL = "quorate://5e@a"; try { new ClusterPresence(); } catch ({ code, message }) { console.log(code, message); }`;
+  assert.match((await evaluate(program)).out, /^CONFIG .*QUORATE_URL .*no addon/);
+});

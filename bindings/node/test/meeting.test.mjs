@@ -2,6 +2,8 @@
 // Owns: that they form one cluster, that two names are two clusters, and that restarts keep the state. Does not own: how they
 // meet. Invariant: they meet in a folder of the test's own, not where the developer's processes do.
 import assert from "node:assert/strict";
+import { createSocket } from "node:dgram";
+import { once } from "node:events";
 import { mkdtempSync, rmSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -75,4 +77,17 @@ test("the state outlives all processes, unless an option says otherwise", async 
   await next.stop();
   const [last] = await meeting(t, folder, [{ keepStateMs: 0 }]);
   assert.equal(await last.call("presence.get", "kept"), null);
+});
+
+test("processes of two machines are one cluster by QUORATE_URL alone, which no status shows", async (t) => {
+  const socket = createSocket("udp4").bind(0, "127.0.0.1");
+  await once(socket, "listening");
+  const secret = "5e".repeat(32);
+  const env = { QUORATE_URL: `quorate://${secret}@127.0.0.1:${socket.address().port}/fleet` };
+  socket.close();
+  const all = (await Promise.all([meeting(t, place(t), [{}, {}], env), meeting(t, place(t), [{}], env)])).flat();
+  const statuses = await Promise.all(all.map((member) => member.call("node.status")));
+  assert.equal(new Set(statuses.map(({ cluster }) => `${cluster.id} ${cluster.formation}`)).size, 1);
+  assert.equal(statuses[0].cluster.id, "fleet");
+  assert.ok(!JSON.stringify(statuses).includes(secret));
 });
