@@ -57,6 +57,11 @@ impl Consensus {
         self.shared.is_member() && self.shared.is_led()
     }
 
+    /// The index of the last entry that this node has applied.
+    pub(crate) fn applied(&self) -> u64 {
+        self.shared.state.applied_index()
+    }
+
     /// Takes the state that this node has brought from a cluster that has yielded.
     pub(crate) fn take_brought(&self) -> Option<Brought> {
         self.shared.splits.take_brought()

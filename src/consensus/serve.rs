@@ -111,6 +111,10 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
             let done = tokio::spawn(reform::succeed(Arc::clone(shared), next, beyond)).await;
             done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
         }
+        Call::Quorum { vote, is_lost } => {
+            shared.contact.hear_of_quorum(vote, is_lost);
+            Answer::Done
+        }
         Call::Survey => survey::survey(shared, None).await,
         Call::Yield { to, next } => survey::survey(shared, Some((to, next))).await,
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
@@ -156,7 +160,7 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
         Call::Append(request) => match shared.raft().append_entries(request).await {
             Ok(response) => {
                 if response.is_success() {
-                    shared.contact.hear();
+                    shared.contact.hear(|| shared.log.vote());
                 }
                 Answer::Append(response)
             }
@@ -187,6 +191,7 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
         | Call::Raise { .. }
         | Call::Found { .. }
         | Call::Probe { .. }
+        | Call::Quorum { .. }
         | Call::Return { .. }
         | Call::Succeed { .. }
         | Call::Ready { .. } => Answer::Refused { reason: "not a message of Raft".to_owned() },
@@ -219,7 +224,7 @@ async fn serve_append(
     let mut results = Box::pin(raft.stream_append(Box::pin(requests)));
     while let Some(Ok(result)) = results.next().await {
         if result.is_ok() {
-            shared.contact.hear();
+            shared.contact.hear(|| shared.log.vote());
         }
         sender.send(codec::encode(&result)).await?;
         // Only behind the answer: the engine believes what a request says is committed even if it refuses the request.

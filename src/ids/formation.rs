@@ -103,6 +103,10 @@ impl FormationId {
         Branch { lineage: self.lineage, bits: if has_branch { self.draw & !RANDOM } else { 0 } }
     }
 
+    pub(crate) const fn has_branched(self) -> bool {
+        self.branch().bits != 0
+    }
+
     /// Tells whether this one has all that `other` had acknowledged, which has ended.
     pub(crate) fn succeeds(self, other: Self) -> bool {
         self.follows(other) && self.branch() == other.branch()

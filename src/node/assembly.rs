@@ -109,11 +109,7 @@ impl Node {
         let Parts { socket, clock, rng_seed, locks, disk, witness } = parts;
         let mut rng = StdRng::from_seed(rng_seed);
         let wall = clock.clone();
-        let mut draw = || {
-            let mut bytes = [0; 32];
-            rng.fill_bytes(&mut bytes);
-            bytes
-        };
+        let mut draw = || draw(&mut rng);
         let fresh = NodeId::from_random(u64::from_le_bytes(first_eight(draw())));
         let store = open_store(disk, fresh).await?;
         let backup = read_backup(&config).await?;
@@ -130,11 +126,7 @@ impl Node {
             Transport::start(config.transport.clone(), credentials, identity, parts).await?;
         transport.set_terms(brought.terms(Level::V0_2, &brought.configured, false));
         let (placement, facts) = introduce(&config, &name, &transport, others);
-        let (cluster, address) = (config.cluster.id.clone(), transport.advertised());
-        let own = Own { cluster, node: id, generation, address };
-        let (seeds, wire) = (addresses(&config.node.seeds), gossip::wire(&transport));
-        let membership =
-            Membership::start(config.membership.clone(), own, wire, seeds, facts).await?;
+        let membership = start_gossip(&config, &transport, generation, facts).await?;
         let parts = consensus::Parts {
             config: config.consensus.clone(),
             timing: Timing::of(&brought.configured),
@@ -183,9 +175,25 @@ pub(crate) fn random() -> Result<[u8; 32], StartError> {
     filled.map(|()| bytes).map_err(|error| StartError::Random(error.to_string()))
 }
 
-/// The seeds that are no names. `fleet` resolves the others.
-fn addresses(seeds: &[String]) -> Vec<String> {
-    seeds.iter().filter(|seed| seed.parse::<SocketAddr>().is_ok()).cloned().collect()
+fn draw(rng: &mut StdRng) -> [u8; 32] {
+    let mut bytes = [0; 32];
+    rng.fill_bytes(&mut bytes);
+    bytes
+}
+
+/// Starts to gossip with the seeds that are no names. `fleet` resolves the others.
+async fn start_gossip(
+    config: &Config,
+    transport: &Transport,
+    generation: u64,
+    facts: Facts,
+) -> Result<Membership, StartError> {
+    let (cluster, node) = (config.cluster.id.clone(), transport.identity().node);
+    let own = Own { cluster, node, generation, address: transport.advertised() };
+    let mut seeds = config.node.seeds.clone();
+    seeds.retain(|seed| seed.parse::<SocketAddr>().is_ok());
+    Ok(Membership::start(config.membership.clone(), own, gossip::wire(transport), seeds, facts)
+        .await?)
 }
 
 /// The node's part in a fleet, and the facts that it tells of that.

@@ -194,9 +194,7 @@ async fn keep_links(node: Node) {
 
 async fn become_ready(node: Node, own: SessionId, sessions: SessionPeers) {
     attach_all(&node, own, &sessions).await;
-    if let Some(machine) = &node.0.fleet.machine {
-        machine.admit(&node).await;
-    }
+    fleet::admit(&node).await;
     node.begin_notifying();
     node.enter(Phase::Ready);
     node.0.membership.set_state(State::Ready).await;

@@ -166,11 +166,6 @@ impl FleetMachine {
         let Files { place, locks, keep_state, .. } = &self.files;
         journal.update(node).await;
         Seat::take(place.clone(), locks.clone(), node, None, *keep_state)?;
-        let applied = node.consensus().progress().applied();
-        if self.stored > applied {
-            tracing::warn!(stored = self.stored, applied, folder = %place.path().display(),
-                "the fleet began without the state that this machine had kept, which is dropped; next time start this machine with the first ones");
-        }
         place.forget_saved()?;
         place.remove_journals(|name| self.files.is_dead(name) && self.stored > 0).await;
         let node = node.clone();
@@ -210,11 +205,18 @@ impl Machine for FleetMachine {
         self.files.aside(Files::load).await.map_err(|error| error.to_string())
     }
 
-    async fn admit(&self, node: &Node) {
-        if let Some(journal) = self.journal.get()
-            && let Err(error) = self.take_seat(node, Arc::clone(journal)).await
-        {
-            tracing::warn!(%error, "if all processes of the fleet end, the state may be lost");
-        }
+    async fn admit(&self, node: &Node, began: Option<u64>) -> Option<Backup> {
+        let journal = Arc::clone(self.journal.get()?);
+        let lineage = node.consensus().formations().borrow().lineage;
+        let is_missed = began.is_some_and(|began| self.stored > began)
+            && !self.files.place.has_journal_of(lineage);
+        let seated = async {
+            let kept = if is_missed { self.files.aside(Files::load).await? } else { None };
+            self.take_seat(node, journal).await.map(|()| kept)
+        };
+        seated.await.unwrap_or_else(|error| {
+            tracing::warn!(%error, "this node keeps no journal: if all processes of the fleet end, the state may be lost");
+            None
+        })
     }
 }

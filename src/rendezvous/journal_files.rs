@@ -183,6 +183,16 @@ impl MeetingPlace {
         self.journals().into_iter().filter(is_usable).collect()
     }
 
+    /// Tells whether a journal here is of this lineage.
+    pub(super) fn has_journal_of(&self, lineage: u64) -> bool {
+        let branch =
+            |name: JournalName| fs::read_to_string(self.path().join(name.file(BRANCH))).ok();
+        self.journals()
+            .into_iter()
+            .filter_map(branch)
+            .any(|it| it.starts_with(&format!("{lineage:016x}")))
+    }
+
     /// Keeps the journals of one branch, since epochs and indexes of two cannot be compared: the one given, or that of the youngest.
     pub(super) fn keep_branch(&self, journals: &mut Vec<JournalName>, branch: Option<Branch>) {
         let of = |name: &JournalName| {

@@ -323,7 +323,8 @@ impl Feed<'_> {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
             let purged = self.shared.log.purged().map_or(0, |id| id.index());
-            let least = self.begun.map_or(0, |begun| begun.last.index()).max(purged);
+            let least =
+                self.begun.filter(|it| it.chunks == 0).map_or(0, |it| it.last.index()).max(purged);
             let is_usable =
                 |meta: &SnapshotMeta| meta.last_log_id.is_some_and(|id| id.index() >= least);
             if let Some(held) =

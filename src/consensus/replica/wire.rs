@@ -81,6 +81,8 @@ pub(crate) enum Call {
     Return { node: NodeId },
     /// All survivors have promised: continue as `next`, if a journal on your machine ends behind this epoch and index.
     Succeed { next: FormationId, beyond: (u64, u64) },
+    /// Whether I, who lead under this vote, have lost my quorum.
+    Quorum { vote: Vote, is_lost: bool },
 }
 
 /// Whether all members support a higher feature level.

@@ -196,11 +196,16 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
     let members = others.iter().filter(|other| other.formation == Some(formation));
     let members = members.take(ASKED_MAX).map(|other| (other.node, &other.placement));
     let before = shared.links.formation();
+    let report = match members.clone().next().filter(|_| formation.has_branched()) {
+        Some(member) => shared.probe(member, &[]).await,
+        None => None,
+    };
     // Its settings decide what the first entries of its log do.
     if let Some(settings) = shared.ask_settings(members).await
         && shared.links.formation() == before
         && !shared.is_formed()
     {
+        shared.splits.set_fork(report.and_then(|report| report.fork));
         shared.enter(formation, settings);
     }
 }

@@ -28,6 +28,8 @@ struct Inner {
     /// Why the cluster was last formed anew, as far as this node did it.
     origin: Option<String>,
     silence: Silence,
+    /// Whether another node may have gone on with this one's word.
+    is_promised_away: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -76,7 +78,7 @@ impl MajorityLoss {
         if inner.halted.take().is_some_and(|halted| halted.is_told) {
             tracing::info!("there is a leader again");
         }
-        inner.lost = None;
+        (inner.lost, inner.is_promised_away) = (None, false);
         inner.told.clear();
     }
 
@@ -96,6 +98,15 @@ impl MajorityLoss {
         let inner = self.0.lock();
         let fresh = inner.told.get(&node).filter(|(_, at)| at.elapsed() <= TOLD_MAX);
         fresh.map_or(Told::Nothing, |(told, _)| *told)
+    }
+
+    /// Notes that another node may go on with this one's word, and take in nodes that this one does not know.
+    pub(crate) fn promise_away(&self) {
+        self.0.lock().is_promised_away = true;
+    }
+
+    pub(crate) fn is_promised_away(&self) -> bool {
+        self.0.lock().is_promised_away
     }
 
     /// Since when a quorum is known to be dead.

@@ -24,6 +24,8 @@ pub(crate) const ABOUT_MAX: usize = 256;
 pub(crate) struct Report {
     /// The formation of which it has a state.
     pub(crate) formation: Option<FormationId>,
+    /// The last formations that it has left.
+    pub(crate) left: Vec<FormationId>,
     /// Its leader, if a quorum follows that one.
     pub(crate) leader: Option<(NodeId, Placement)>,
     /// Whether it has applied the opening of its own session.
@@ -34,6 +36,7 @@ pub(crate) struct Report {
     pub(crate) fork: Option<Fork>,
     /// Those of the nodes that it was asked about which are proven dead.
     pub(crate) dead: Vec<NodeId>,
+    pub(crate) keeps_journals: bool,
     /// The epoch and the index at which the newest journal of a dead process of its machine ends.
     pub(crate) journal: Option<(u64, u64)>,
     /// Whether it could dial the address that it was given.
@@ -50,14 +53,21 @@ impl Survival {
         let about = about.iter().take(ABOUT_MAX).filter(|(node, _)| *node != self.node);
         let dead = about.filter(|(node, placement)| self.proves_dead(*node, placement));
         let dead: Vec<_> = dead.map(|(node, _)| *node).collect();
+        // Before the journals, which are looked for in it.
+        let formation = self.is_member().then(|| self.links.formation());
+        let left = self.splits.last_left();
         let journal = if dead.is_empty() { None } else { self.left_behind().await };
         let has_called_back = match call_back {
             Some(address) => self.links.transport.reach(address).await.is_ok_and(|it| it.is_some()),
             None => false,
         };
         let report = Report {
-            formation: self.is_member().then(|| self.links.formation()),
-            leader: self.leader().filter(|_| self.is_led()),
+            formation,
+            left,
+            keeps_journals: self.state.recorder.get().is_some(),
+            leader: self
+                .leader()
+                .filter(|_| self.is_led() && formation == Some(self.links.formation())),
             is_current: self.is_current(),
             may_vote: self.own.conduct.may_vote,
             is_pinned: self.is_pinned(),

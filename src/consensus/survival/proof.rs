@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
+use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
 use tokio::time::Instant;
@@ -18,6 +19,8 @@ use tokio::time::Instant;
 use super::probe::{ABOUT_MAX, Report, is_one_machine};
 use super::shared::Survival;
 use crate::consensus::replica::peers::Traits;
+use crate::consensus::replica::wire::Call;
+use crate::host::Evidence;
 use crate::ids::{NodeId, Placement};
 use crate::time::beat;
 
@@ -72,25 +75,50 @@ fn has_replaced(living: (&Placement, Option<Traits>), other: (&Placement, Option
 
 /// Probes while this node has no leader. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
+    tokio::join!(probe_while_unled(&shared), admit_lost_quorum(&shared));
+}
+
+/// Tells the followers of this leader when it has lost its quorum, and when it has one again. Its heartbeats do not say so.
+async fn admit_lost_quorum(shared: &Survival) {
+    let (mut was_unled, mut was_lost) = (false, false);
+    loop {
+        beat::next(LOOK).await;
+        let is_unled = shared.is_leader() && !shared.is_led();
+        // A leader that was just elected has yet to be answered.
+        let is_lost = std::mem::replace(&mut was_unled, is_unled) && is_unled;
+        let is_news = std::mem::replace(&mut was_lost, is_lost) || is_lost;
+        let Some(vote) = shared.log.vote().filter(|_| is_news) else { continue };
+        let (call, membership) = (Call::Quorum { vote, is_lost }, shared.membership());
+        let others = membership.nodes().filter(|(node, _)| **node != shared.node);
+        let peers: Vec<_> =
+            others.map(|(node, placement)| shared.links.peer(*node, placement)).collect();
+        join_all(peers.iter().map(|peer| shared.links.call(peer, &call, LOOK - LOOK / 5))).await;
+    }
+}
+
+async fn probe_while_unled(shared: &Survival) {
     let mut was_unled = false;
     loop {
         beat::next(LOOK).await;
         let is_unled = shared.is_member() && !shared.is_led();
         // An election is over before the second look.
         if std::mem::replace(&mut was_unled, is_unled) && is_unled {
-            gather(&shared).await;
+            gather(shared).await;
         }
     }
 }
 
 async fn gather(shared: &Survival) {
     let (proofs, peers) = (&shared.proofs, &shared.links.peers);
-    let members = shared.members();
+    let mut members = shared.members();
+    let successor = *proofs.successor.lock();
+    members.extend(successor.and_then(|node| Some((node, shared.placement_of(node)?))));
     proofs.dead.lock().retain(|node| members.contains_key(node));
     let living = shared.living.lock().clone();
     let is_missing =
         |node: &NodeId| *node != shared.node && living.iter().all(|it| it.node != *node);
-    let about = members.into_iter().filter(|(node, _)| is_missing(node));
+    let is_here = |node: &NodeId| shared.links.host.evidence(*node) == Evidence::Alive;
+    let about = members.into_iter().filter(|(node, _)| is_missing(node) && !is_here(node));
     let about: Vec<_> = about.take(ABOUT_MAX).collect();
     let replaced_by = |node: NodeId, placement: &Placement| {
         let is_replaced = |(other, its): &&(NodeId, Placement)| {

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 
-use super::arbiter::{self, Action, View};
+use super::arbiter::{self, Action, CATCH_UP_MAX, View};
 use super::inherit;
+use super::probe::Report;
 use super::rebase::Basis;
 use super::reform::reform;
 use super::shared::Survival;
@@ -25,8 +26,6 @@ use crate::time::beat;
 /// How often a cluster is looked at that has a leader with a quorum, unless somebody dies.
 const CALM: Duration = Duration::from_millis(100);
 
-/// For how long a node that may branch off waits for entries that it was told of. Their source may be dead.
-const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 /// How long a node may take to continue with a journal, before it is asked again.
 const SUCCEED_MAX: Duration = Duration::from_secs(2);
 
@@ -82,7 +81,10 @@ async fn step(shared: &Arc<Survival>) {
     if last < furthest && !view.has_quorum() {
         loss.lose();
     }
-    if last < furthest && !view.is_overdue() && !(view.may_branch && view.silence > CATCH_UP_MAX) {
+    if last < furthest
+        && !view.is_overdue()
+        && !(arbiter::may_branch(&view) && view.lost_for > CATCH_UP_MAX)
+    {
         return loss.halt(format!("this node has {last} of {furthest} committed entries"));
     }
     // Beyond what one that is dead may have begun alone.
@@ -151,25 +153,41 @@ async fn go_on(shared: &Arc<Survival>, view: &View, before: FormationId) {
 
 /// Tells whether no other machine has a journal with more than this one has. If one has, a node there is told to continue.
 async fn is_newest_here(shared: &Survival, view: &View, before: FormationId) -> bool {
-    let answers = shared.proofs.answers().into_iter();
-    let elsewhere = answers.filter(|(node, report)| {
-        report.formation == Some(shared.links.formation())
-            && shared.links.host.evidence(*node) == Evidence::Unknown
-    });
-    let best = elsewhere.filter_map(|(node, report)| Some((report.journal?, node))).max();
+    let mut answers = shared.proofs.answers();
+    answers.retain(|node, _| shared.links.host.evidence(*node) == Evidence::Unknown);
+    // A process that has just started knows its journals once it has a state.
+    let is_early = |it: &Report| it.formation.is_none() && it.keeps_journals && !it.dead.is_empty();
+    if view.lost_for < CATCH_UP_MAX && !view.is_overdue() && answers.values().any(is_early) {
+        shared.loss.halt(
+            "the majority is dead, and a restarted process looks for its journals".to_owned(),
+        );
+        return false;
+    }
+    answers.retain(|_, report| report.formation == Some(shared.links.formation()));
+    let best = answers.into_iter().filter_map(|(node, report)| Some((report.journal?, node))).max();
     // One that was told may have done it, though its answer is lost.
     let told = *shared.proofs.successor.lock();
-    let told = told.filter(|node| !shared.proofs.is_dead(*node) && !view.is_overdue());
+    let is_silent = |node| !shared.proofs.answers().contains_key(&node);
+    if told.is_some_and(|node| shared.proofs.is_dead(node) || view.is_overdue() && is_silent(node))
+    {
+        // The formation that it was given may exist, so this node must take another.
+        *shared.proofs.successor.lock() = None;
+        told.into_iter().for_each(|node| shared.proofs.forget_journal(node));
+        shared.yield_promise.forget();
+        shared.loss.promise_away();
+        return false;
+    }
     if best.is_none() && told.is_none() {
         return true;
     }
     let own = (shared.links.formation().epoch, view.last.map_or(0, |id| id.index()));
     let beyond = shared.left_behind().await.map_or(own, |journal| journal.max(own));
     let best = best.filter(|(journal, _)| *journal > beyond).map(|(_, node)| node);
-    let Some((node, placement)) = told.or(best).and_then(|it| Some((it, shared.placement_of(it)?)))
-    else {
-        return true;
-    };
+    let Some(node) = told.or(best) else { return true };
+    let living =
+        || shared.living.lock().iter().find(|it| it.node == node).map(|it| it.placement.clone());
+    let Some(placement) = shared.placement_of(node).or_else(living) else { return false };
+    shared.upstream.meet([(node, placement.clone())]);
     *shared.proofs.successor.lock() = Some(node);
     shared.loss.halt(format!("the majority is dead, and node {node} continues with its journal; if that node is gone, run `quorate recover`"));
     let next = next_of(shared, view, before);

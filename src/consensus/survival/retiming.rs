@@ -42,7 +42,16 @@ fn measure(shared: &Survival, needed: &mut Instant) {
     let peers = &shared.links.peers;
     peers.sample(shared.links.transport.round_trips());
     let membership = shared.membership();
-    let furthest = membership.nodes().map(|(node, _)| peers.round_trip(*node)).max();
+    // Those that are about to vote count too: a change now needs no other leader.
+    let is_small = membership.voter_ids().count() < shared.voting().target.min(3);
+    let own = shared.is_member().then(|| shared.links.formation());
+    let living = shared.living.lock();
+    let arriving =
+        living.iter().filter(|it| is_small && (it.formation.is_none() || it.formation == own));
+    let arriving = arriving.map(|it| it.node).filter(|node| peers.may_vote(*node));
+    let all = membership.nodes().map(|(node, _)| *node).chain(arriving);
+    let furthest = all.map(|node| peers.round_trip(node)).max();
+    drop(living);
     let furthest = furthest.unwrap_or_default();
     let (now, before) =
         (heartbeat_over(furthest), heartbeat_over(*shared.state.round_trip.borrow()));

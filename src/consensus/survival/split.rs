@@ -99,6 +99,15 @@ impl Splits {
         self.0.lock().left.contains(&formation)
     }
 
+    pub(super) fn last_left(&self) -> Vec<FormationId> {
+        self.0.lock().left.iter().rev().take(MET_MAX).copied().collect()
+    }
+
+    /// Notes where the branch began that this node joins.
+    pub(super) fn set_fork(&self, fork: Option<Fork>) {
+        self.0.lock().fork = fork;
+    }
+
     pub(super) fn note_left(&self, formation: FormationId) {
         let mut inner = self.0.lock();
         if inner.left.len() >= LEFT_MAX {
@@ -178,7 +187,7 @@ impl Survival {
     /// Keeps the state for the cluster that this node goes to, whose branch began at `theirs`. The engine has stopped.
     pub(super) fn bring_along(&self, to: FormationId, theirs: Option<Fork>) {
         let (formation, applied) = (self.links.formation(), self.state.applied_index());
-        let keyspace = self.is_current().then(|| self.state.with(Keyspace::fork));
+        let keyspace = self.is_member().then(|| self.state.with(Keyspace::fork));
         let mut inner = self.splits.0.lock();
         let since = match (std::mem::replace(&mut inner.fork, theirs), theirs) {
             (Some(own), _) if own.parent == to.branch() => own.revision,
@@ -202,7 +211,7 @@ impl Survival {
             let remedy = if is_pinned && met.is_pinned {
                 "Neither yields, because each has a data folder or a node of release 0.2.0. Back one of them up, stop it, and start its nodes with empty data folders"
             } else {
-                "One yields as soon as it reaches a leader of the other"
+                "One yields as soon as it reaches a leader of the other that is newer than release 0.2.0"
             };
             let at = met.address;
             (
@@ -308,6 +317,9 @@ async fn leader_of(
 pub(crate) async fn let_return(shared: &Survival, node: NodeId) -> Answer {
     let confirmed = read_index::answer(shared, shared.node, None).await;
     let Answer::ReadIndex { index, at } = confirmed else { return confirmed };
+    // The node asks again if this takes too long.
+    let _late =
+        timeout(LOOK, shared.state.applied().wait_for(|applied| *applied >= index)).await.is_err();
     // Before the index: a snapshot that stands there has this membership or a later one.
     let (_, applied) = shared.state.position();
     let sessions = shared.state.sessions().borrow().clone();

@@ -18,8 +18,6 @@ use crate::ids::{FormationId, NodeId};
 
 /// How long one question among survivors may take at least.
 const CALL_MAX: Duration = Duration::from_millis(300);
-/// For how long the proofs must have stood before survivors branch off. Those who brought them tell of other nodes meanwhile.
-const PROOF_AGE: Duration = Duration::from_secs(2);
 
 impl Survival {
     /// How long one question among survivors may take.
@@ -44,8 +42,11 @@ impl Survival {
         let is_other_led = answers.values().any(|it| is_apart(it) && it.leader.is_some());
         let away: BTreeSet<_> =
             answers.iter().filter(|(_, it)| is_apart(it)).map(|(id, _)| *id).collect();
+        let has_left = |it: &Report| is_apart(it) && it.left.contains(&formation);
+        let left: BTreeSet<_> =
+            answers.iter().filter(|(_, it)| has_left(it)).map(|(id, _)| *id).collect();
         answers.retain(|_, it| !is_apart(it));
-        let mut has_far_proof = false;
+        let mut has_far_proof = !left.is_disjoint(&known);
         let other = |id: &NodeId| {
             let (mut evidence, report) = (self.links.host.evidence(*id), answers.get(id));
             if evidence == Evidence::Unknown && self.proofs.is_dead(*id) {
@@ -56,6 +57,7 @@ impl Survival {
                 evidence,
                 told: self.loss.told(*id),
                 is_in_memory: !is_led && self.links.host.is_in_memory(*id),
+                has_left: left.contains(id),
                 is_known: known.contains(id),
                 is_probed: report.is_some(),
                 is_current: report.is_none_or(|it| it.is_current),
@@ -82,7 +84,9 @@ impl Survival {
             silence_max: self.timing().session_timeout,
             claim: None,
             may_vote: conduct.may_vote,
-            may_branch: (conduct.is_fleet || has_far_proof) && lost.elapsed() >= PROOF_AGE,
+            is_open_fleet: conduct.is_fleet || has_far_proof,
+            lost_for: lost.elapsed(),
+            is_promised_away: self.loss.is_promised_away(),
             continue_after: conduct.continue_after,
             is_pinned: !is_led && self.is_pinned(),
             is_other_led,
@@ -123,6 +127,7 @@ pub(crate) async fn survey(shared: &Survival, promise: Option<(NodeId, Formation
         if let Err(taker) = shared.yield_promise.promise(&shared.links.host, to, next) {
             return Answer::Refused { reason: format!("promised to node {taker}") };
         }
+        shared.loss.promise_away();
         is_promised = true;
     }
     Answer::Surveyed { last: shared.last_log_id().await, is_led, is_promised }

@@ -19,6 +19,8 @@ const BOOT: &str = "boot";
 const DISTANCE: &str = "distance";
 /// Told by a node that would found a cluster: the index of the state that it would begin with.
 pub(super) const FOUNDS: &str = "founds";
+/// Told by the node that has founded a cluster: the index of the state that it has begun with.
+pub(super) const BEGAN: &str = "began";
 /// See `merge.rs`.
 pub(super) const BROUGHT: &str = "brought";
 

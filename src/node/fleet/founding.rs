@@ -9,10 +9,10 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-use super::facts::{self, FOUNDS};
+use super::facts::{self, BEGAN, FOUNDS};
 use super::merge;
 use super::seeds::{Found, Known, Origin};
-use crate::consensus::{Candidate, Expect};
+use crate::consensus::{Backup, Candidate, Expect};
 use crate::ids::{FormationId, Placement};
 use crate::membership::{Member, State, View};
 use crate::node::lifecycle::Phase;
@@ -109,8 +109,9 @@ struct Seeker<'a> {
     /// Since when nothing but a better founder has kept it from founding.
     able_since: Option<Instant>,
     announced: Option<FormationId>,
-    /// Whether it has ever been in a cluster.
+    /// Whether it has ever been in a cluster, and how far it has applied that one's log.
     has_joined: bool,
+    applied: u64,
 }
 
 impl Seeker<'_> {
@@ -127,7 +128,10 @@ impl Seeker<'_> {
         if may_found && self.way == Way::Any && self.is_first(&view, &others) {
             let stored = async {
                 let Some(machine) = &node.0.fleet.machine else { return Ok(None) };
-                machine.load().await
+                let stored = machine.load().await?;
+                let index = stored.as_ref().map_or(0, Backup::index);
+                node.0.membership.put(BEGAN, &index.to_string()).await;
+                Ok(stored)
             };
             if let Err(error) = consensus.found(&others, stored).await {
                 node.fail(&error.to_string());
@@ -168,6 +172,7 @@ impl Seeker<'_> {
         let (node, formation) = (self.node, self.node.0.consensus.formation());
         if formation.is_some() {
             node.enter(Phase::Syncing);
+            self.applied = node.0.consensus.applied();
         }
         if std::mem::replace(&mut self.announced, formation) == formation {
             return;
@@ -182,9 +187,9 @@ impl Seeker<'_> {
         let config = &node.0.config;
         let may_found = can_be_called(config) && config.node.vote && !config.cluster.join_only;
         if may_found && node.0.consensus.is_between_clusters() {
-            // Should the cluster die that it goes to, the state that it has is the newest.
+            // Should the cluster die that it goes to, the state that it has is newer than any in a file.
             self.way = Way::Any;
-            node.0.membership.put(FOUNDS, &u64::MAX.to_string()).await;
+            node.0.membership.put(FOUNDS, &(self.applied | 1 << 63).to_string()).await;
         }
     }
 }
@@ -193,8 +198,15 @@ impl Seeker<'_> {
 pub(in crate::node) async fn seek_cluster(node: &Node, way: Way) {
     let mut steps = beat::every(STEP);
     let from = Instant::now() + CALLERS_WAIT;
-    let mut seeker =
-        Seeker { node, way, from, able_since: None, announced: None, has_joined: false };
+    let mut seeker = Seeker {
+        node,
+        way,
+        from,
+        able_since: None,
+        announced: None,
+        has_joined: false,
+        applied: 0,
+    };
     while node.phase() < Phase::Leaving {
         steps.tick().await;
         seeker.step().await;

@@ -22,6 +22,9 @@ use crate::keyspace::merge::{Difference, KeyName};
 use crate::membership::Member;
 use crate::node::Node;
 
+/// Stands for the cluster whose state a machine had kept in its folder.
+pub(super) const KEPT: FormationId = FormationId { lineage: 1, epoch: 1, draw: 1 };
+
 const LOOK: Duration = Duration::from_millis(200);
 /// How long the other nodes of the cluster that has yielded are waited for.
 const OTHERS_MAX: Duration = Duration::from_secs(5);
@@ -104,9 +107,11 @@ async fn merge(node: &Node, brought: Brought) {
     let refused = carry(node, &old, &missing).await;
     let carried = missing.len().saturating_sub(refused.len());
     conflicts.extend(refused);
-    let mut text = format!(
-        "cluster {formation} has yielded to this one; {carried} of its keys were carried over"
-    );
+    let what = match formation {
+        KEPT => "the fleet has begun without the state that this machine had kept".to_owned(),
+        _ => format!("cluster {formation} has yielded to this one"),
+    };
+    let mut text = format!("{what}; {carried} of its keys were carried over");
     if conflicts.is_empty() {
         tracing::warn!("{text}");
         return node.note_trouble(&format!("healed {formation}"), text);

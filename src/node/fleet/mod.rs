@@ -23,7 +23,7 @@ pub(super) use self::founding::{Way, seek_cluster};
 use self::problems::Problems;
 use self::seeds::Contacts;
 use super::{Node, StartError};
-use crate::consensus::Backup;
+use crate::consensus::{Backup, Brought};
 use crate::transport::{self, Socket};
 
 /// What the processes of one machine share in a fleet.
@@ -41,8 +41,9 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Reads the state that earlier processes have left, for a new cluster.
     async fn load(&self) -> Result<Option<Backup>, String>;
 
-    /// Is called when the node is in sync, before it serves.
-    async fn admit(&self, node: &Node);
+    /// Is called when the node is in sync, before it serves. Gives the state that earlier processes have left, if it is of another
+    /// cluster and beyond the index that this one `began` with.
+    async fn admit(&self, node: &Node, began: Option<u64>) -> Option<Backup>;
 }
 
 /// What the tasks of this module share.
@@ -64,6 +65,18 @@ impl Fleet {
 /// Calls on the seeds, passes facts on, and reports problems. Runs until the node leaves.
 pub(super) async fn run(node: &Node) {
     tokio::join!(seeds::run(node), facts::run(node), problems::run(node));
+}
+
+/// Lets the machine of a node know that it is in sync, and carries over a state that the fleet has begun without.
+pub(super) async fn admit(node: &Node) {
+    let Some(machine) = &node.0.fleet.machine else { return };
+    let (view, formation) = (node.0.membership.view(), node.0.consensus.formation());
+    let members = view.values().filter(|it| it.facts.formation == formation && it.id != node.0.id);
+    let began = members.filter_map(|member| facts::read(&member.facts, facts::BEGAN)).max();
+    if let Some(kept) = machine.admit(node, began).await {
+        let (applied, keyspace) = kept.into_parts();
+        merge::begin(node, Brought { formation: merge::KEPT, applied, since: 0, keyspace }).await;
+    }
 }
 
 impl Node {

@@ -312,3 +312,19 @@ async fn a_wrong_advertised_address_is_named_on_both_sides() {
     wait("the seed names it", || names(&seed, "advertised address 10.0.0.9:7000")).await;
     assert!(formations(&[wrong]).is_empty());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_leader_and_one_voter_of_five_continue_when_told_to() {
+    let mut world = World::new(&[1]);
+    world.config.cluster.lost_majority = LostMajority::Continue;
+    let mut nodes = world.fleet(&[1, 2, 3, 4, 5]).await;
+    wait("five vote", || nodes.iter().all(|node| node.status().voters.len() == 5)).await;
+    // The follower that is left has the lowest id, so it is the one to go on.
+    nodes.sort_by_key(|node| (node.status().raft.role != Role::Leader, node.id()));
+    let before = formations(&nodes);
+    for node in nodes.split_off(2) {
+        world.kill(&node).await;
+    }
+    wait("they go on", || formations(&nodes).is_disjoint(&before)).await;
+    one_cluster(&nodes).await;
+}

@@ -92,3 +92,15 @@ fn a_crashed_machine_brings_back_the_writes_that_only_its_journals_have() {
         Ok(Reply::Integer(3))
     );
 }
+
+#[test]
+fn a_machine_that_starts_late_carries_its_state_over() {
+    let (url, a, b) = (url(4), folder(), folder());
+    let first = start(&a, &url);
+    first.set("kept");
+    first.kill();
+    let empty = start(&b, &url);
+    let _late = start(&a, &url);
+    let carried = async { while !has(&empty.node, "kept").await {} };
+    empty.runtime.block_on(async { timeout(DEADLINE, carried).await }).unwrap();
+}

@@ -18,6 +18,10 @@ pub(crate) const APART_MAX: Duration = Duration::from_secs(5);
 
 /// For how long nodes that never had a session wait for a survivor, before they go on with what they have got.
 const NEWCOMERS_WAIT: Duration = Duration::from_secs(5);
+/// For how long the proofs must have stood before survivors branch off. Those who brought them tell of other nodes meanwhile.
+const PROOF_AGE: Duration = Duration::from_secs(2);
+/// For how long the survivor that goes on waits for entries or a journal that another node has.
+pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 /// What ends a halt.
 const REMEDY: &str = "start the missing processes again on their machines, or mend the network. If they are gone for good, run `quorate recover`; with lost_majority=continue, survivors go on by themselves";
 
@@ -44,6 +48,8 @@ pub(crate) struct Other {
     pub(crate) told: Told,
     /// Whether it lives on this host and keeps its data in memory alone. Looked at only where no leader is heard.
     pub(crate) is_in_memory: bool,
+    /// Whether it has left this formation and emptied its log. It can come back only through a leader.
+    pub(crate) has_left: bool,
     /// Whether it votes or has a session, as far as this node knows.
     pub(crate) is_known: bool,
     /// Whether it has answered a probe, so that it can gather the same proofs.
@@ -80,8 +86,12 @@ pub(crate) struct View {
     /// The claim of a process that went on alone from this formation. Looked at only where no leader is heard.
     pub(crate) claim: Option<Claim>,
     pub(crate) may_vote: bool,
-    /// Whether survivors may branch off when all nodes that they know of are accounted for.
-    pub(crate) may_branch: bool,
+    /// Whether nodes of other machines come and go. Survivors then branch off when all nodes that they know of are accounted for.
+    pub(crate) is_open_fleet: bool,
+    /// For how long a quorum has been known to be gone.
+    pub(crate) lost_for: Duration,
+    /// Whether this node has promised another one to follow it, since it last had a leader.
+    pub(crate) is_promised_away: bool,
     /// After how much silence they branch off without proof.
     pub(crate) continue_after: Option<Duration>,
     /// Whether this cluster never yields, so that a split would stay.
@@ -114,7 +124,7 @@ pub(crate) enum Action {
 impl View {
     /// Tells whether a quorum may be alive.
     pub(crate) fn has_quorum(&self) -> bool {
-        let alive = |id: &&NodeId| !is_dead(self, **id);
+        let alive = |id: &&NodeId| !is_out(self, **id);
         let is_there = |set: &BTreeSet<NodeId>| set.iter().filter(alive).count() > set.len() / 2;
         self.configurations.iter().all(is_there)
     }
@@ -139,7 +149,7 @@ impl View {
         let answers = |it: &Other| matches!(it.told, Told::Free { .. } | Told::Promised { .. });
         self.others
             .iter()
-            .filter(move |(id, it)| answers(it) && !is_dead(self, **id))
+            .filter(move |(id, it)| answers(it) && !is_out(self, **id))
             .map(|(id, _)| *id)
     }
 
@@ -177,7 +187,7 @@ pub(crate) fn decide(view: &View) -> Action {
     if let Some(other) = other_to_leave(view).filter(|_| view.has_quorum()) {
         return Action::TakeOver(other);
     }
-    if view.is_other_led {
+    if view.is_other_led && !view.is_pinned {
         return Action::Halt(format!(
             "{}; another cluster of this fleet serves",
             without_leader(view)
@@ -194,8 +204,16 @@ pub(crate) fn decide(view: &View) -> Action {
     }
 }
 
-fn may_branch(view: &View) -> bool {
-    view.may_branch && !view.is_pinned && (view.is_current || view.silence >= NEWCOMERS_WAIT)
+/// Tells whether survivors may go on although nodes that they have never heard of might do so too.
+pub(crate) fn may_branch(view: &View) -> bool {
+    let has_waited =
+        view.lost_for >= PROOF_AGE && (view.is_current || view.silence >= NEWCOMERS_WAIT);
+    view.is_open_fleet && !view.is_pinned && has_waited
+}
+
+/// Tells whether a node can do nothing more in this formation.
+fn is_out(view: &View, id: NodeId) -> bool {
+    is_dead(view, id) || view.others.get(&id).is_some_and(|other| other.has_left)
 }
 
 fn is_dead(view: &View, id: NodeId) -> bool {
@@ -255,7 +273,7 @@ fn doubt(view: &View) -> Option<Doubt> {
     for id in view.voters().iter().filter(|id| **id != view.node) {
         let other = view.others.get(id);
         match other.map_or(Evidence::Unknown, |other| other.evidence) {
-            Evidence::Unknown if !other.is_some_and(|other| other.is_probed) => {
+            Evidence::Unknown if !other.is_some_and(|other| other.is_probed || other.has_left) => {
                 let reason =
                     format!("the majority is dead, and nothing proves whether voter {id} lives");
                 return Some(Doubt::Open(reason));
@@ -275,6 +293,12 @@ fn doubt(view: &View) -> Option<Doubt> {
         _ if !view.is_current => {
             "the voters that this node knows of are dead, but it has not caught up".to_owned()
         }
+        _ if view.others.values().any(|other| other.has_left) => {
+            "the majority is dead or has gone to another cluster".to_owned()
+        }
+        _ if view.is_promised_away && view.is_open_fleet => {
+            "the majority is dead, and another node may have gone on".to_owned()
+        }
         None => "the majority is dead, and this node has had no leader since its start".to_owned(),
         Some(apart) if could_move && apart > APART_MAX => format!(
             "the majority is dead, and this node was apart from it for {apart:?} before, more than {APART_MAX:?}"
@@ -287,12 +311,12 @@ fn doubt(view: &View) -> Option<Doubt> {
 /// A member that may live and does not answer.
 fn silent(view: &View) -> Option<NodeId> {
     let is_silent = |it: &Other| it.is_known && it.told == Told::Silent;
-    view.others.iter().find(|(id, it)| is_silent(it) && !is_dead(view, **id)).map(|(id, _)| *id)
+    view.others.iter().find(|(id, it)| is_silent(it) && !is_out(view, **id)).map(|(id, _)| *id)
 }
 
 /// What is left to settle among those who live.
 fn among_the_living(view: &View) -> Action {
-    let living: Vec<_> = view.others.iter().filter(|(id, _)| !is_dead(view, **id)).collect();
+    let living: Vec<_> = view.others.iter().filter(|(id, _)| !is_out(view, **id)).collect();
     if living.iter().any(|(_, other)| other.told == Told::Led) {
         return Action::Rest;
     }
@@ -328,6 +352,16 @@ fn among_the_living(view: &View) -> Action {
         }
         Some((.., Reverse(id))) if id != view.node => return Action::Await(id),
         Some(_) => {}
+    }
+    // One that cannot continue itself may have answered writes. This node gets them as its follower.
+    let index = |last: Option<LogId>| last.map(|id| id.index());
+    let has_more = |it: &Other| matches!(it.told, Told::Free { last } if last > view.last && index(last) > index(view.last));
+    if view.lost_for < CATCH_UP_MAX
+        && let Some((id, _)) = living.iter().find(|(_, it)| it.is_probed && has_more(it))
+    {
+        return Action::Halt(format!(
+            "the majority is dead, and this node catches up with node {id}"
+        ));
     }
     let free = living.iter().filter(|(_, other)| matches!(other.told, Told::Free { .. }));
     let free: Vec<_> = free.map(|(id, _)| **id).collect();

@@ -27,6 +27,7 @@ fn view(voters: u64, others: &[(u64, Evidence, Told)]) -> View {
             evidence: *evidence,
             told: *told,
             is_in_memory,
+            has_left: false,
             is_known: true,
             is_probed: false,
             is_current: true,
@@ -47,7 +48,9 @@ fn view(voters: u64, others: &[(u64, Evidence, Told)]) -> View {
         silence_max: Duration::from_secs(2),
         claim: None,
         may_vote: true,
-        may_branch: false,
+        is_open_fleet: false,
+        lost_for: Duration::from_secs(3),
+        is_promised_away: false,
         continue_after: None,
         is_pinned: false,
         is_other_led: false,
@@ -236,7 +239,7 @@ fn a_late_proof_begins_a_branch() {
     let mut late = view(3, &[(2, DEAD, Told::Nothing), (3, DEAD, Told::Nothing)]);
     late.apart = Some(Duration::from_secs(60));
     halts(&late, "apart");
-    late.may_branch = true;
+    late.is_open_fleet = true;
     assert!(decide(&late) == Action::Reform && late.is_in_doubt());
     late.is_other_led = true;
     halts(&late, "another cluster");
@@ -246,7 +249,7 @@ fn a_late_proof_begins_a_branch() {
 fn without_proof_survivors_go_on_only_when_told_to_and_never_beside_data_folders() {
     let silent = |number| (number, Evidence::Unknown, Told::Silent);
     let mut cut = view(3, &[silent(2), silent(3)]);
-    (cut.silence, cut.may_branch) = (Duration::from_secs(3600), true);
+    (cut.silence, cut.is_open_fleet) = (Duration::from_secs(3600), true);
     halts(&cut, "lost_majority=continue");
     cut.continue_after = Some(Duration::from_secs(10));
     assert!(decide(&cut) == Action::Reform && cut.is_in_doubt());
@@ -255,4 +258,31 @@ fn without_proof_survivors_go_on_only_when_told_to_and_never_beside_data_folders
     halts(&View { may_vote: false, ..cut.clone() }, "may vote");
     cut.others.get_mut(&node(2)).unwrap().told = Told::Free { last: at(1) };
     halts(&cut, "no leader");
+}
+
+#[test]
+fn who_has_promised_another_or_was_left_begins_a_branch() {
+    let mut promised = view(3, &[(2, DEAD, Told::Nothing), (3, DEAD, Told::Nothing)]);
+    (promised.is_promised_away, promised.is_open_fleet) = (true, true);
+    assert!(decide(&promised) == Action::Reform && promised.is_in_doubt());
+    let silent = |number| (number, Evidence::Unknown, Told::Silent);
+    let mut left = View { is_open_fleet: true, ..view(3, &[silent(2), silent(3)]) };
+    halts(&left, "no leader");
+    left.others.values_mut().for_each(|other| other.has_left = true);
+    assert!(decide(&left) == Action::Reform && left.is_in_doubt());
+}
+
+#[test]
+fn a_pinned_cluster_recovers_by_proof_beside_one_that_serves() {
+    let lost = view(2, &[(2, DEAD, Told::Nothing)]);
+    assert_eq!(decide(&View { is_pinned: true, is_other_led: true, ..lost }), Action::Reform);
+}
+
+#[test]
+fn the_survivor_first_catches_up_with_a_node_that_must_not_vote() {
+    let ahead = (3, Evidence::Unknown, Told::Free { last: at(11) });
+    let mut behind = view(2, &[(2, DEAD, Told::Nothing), ahead]);
+    behind.others.get_mut(&node(3)).unwrap().is_probed = true;
+    halts(&behind, "catches up");
+    assert_eq!(decide(&View { lost_for: CATCH_UP_MAX, ..behind }), Action::Collect(vec![node(3)]));
 }

@@ -6,6 +6,8 @@
 
 mod choice;
 #[cfg(test)]
+mod distance_tests;
+#[cfg(test)]
 mod tests;
 mod view;
 

@@ -12,16 +12,16 @@ use crate::ids::SessionId;
 
 const REPLACE_AFTER: Duration = Duration::from_secs(10);
 
-fn id(number: u64) -> NodeId {
+pub(super) fn id(number: u64) -> NodeId {
     NodeId::from_random(number)
 }
 
-fn ids(numbers: &[u64]) -> Nodes {
+pub(super) fn ids(numbers: &[u64]) -> Nodes {
     numbers.iter().map(|number| id(*number)).collect()
 }
 
 /// A view in which all of `all` live, `voters` vote and the others are learners that have caught up.
-fn calm(voters: &[u64], all: &[u64]) -> View {
+pub(super) fn calm(voters: &[u64], all: &[u64]) -> View {
     let standing = |number: &u64| Standing {
         session: Some(SessionId(*number)),
         is_settled: true,
@@ -43,34 +43,15 @@ fn silence(view: &mut View, number: u64, seconds: u64) {
     view.nodes.get_mut(&id(number)).unwrap().silence = Duration::from_secs(seconds);
 }
 
-fn place(view: &mut View, places: &[(u64, &str, &str)]) {
+pub(super) fn place(view: &mut View, places: &[(u64, &str, &str)]) {
     for (number, zone, host) in places {
         let node = view.nodes.get_mut(&id(*number)).unwrap();
         (node.zone, node.host) = ((*zone).to_owned(), (*host).to_owned());
     }
 }
 
-fn leave(view: &mut View, number: u64) {
+pub(super) fn leave(view: &mut View, number: u64) {
     view.nodes.get_mut(&id(number)).unwrap().leaving = Some(Duration::ZERO);
-}
-
-#[test]
-fn votes_and_the_lead_go_where_most_of_the_fleet_is() {
-    let mark = |view: &mut View, numbers: &[u64], marks: (bool, bool)| {
-        for number in numbers {
-            let node = view.nodes.get_mut(&id(*number)).unwrap();
-            (node.is_outlying, node.is_far) = marks;
-        }
-    };
-    let mut view = calm(&[1, 2, 3], &[1, 2, 3, 4, 5]);
-    place(&mut view, &[(1, "a", "1"), (2, "a", "2"), (4, "b", "4"), (5, "a", "5")]);
-    mark(&mut view, &[4], (true, true));
-    leave(&mut view, 3);
-    assert_eq!(plan(&view).step, Step::Vote(ids(&[1, 2, 5])), "a zone far away is no gain");
-    let mut view = calm(&[1, 2, 3], &[1, 2, 3]);
-    mark(&mut view, &[1], (true, false));
-    mark(&mut view, &[2, 3], (false, true));
-    assert_eq!(plan(&view).step, Step::HandOver(id(2)));
 }
 
 #[test]
