@@ -2,7 +2,8 @@
 //!
 //! Owns the look at the locks of this host, and telling this node and the leader, who may run on another. Invariant: what is told is a
 //! session whose process has surely ended. A node in memory has one process in its life. A node with a data folder may start
-//! again on another host, so its lock counts only for a session that was open while the lock was seen held.
+//! again on another host, so its lock counts only for a session that was open, and a leadership that had begun, while the lock was
+//! seen held.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -79,7 +80,7 @@ struct Pace {
 }
 
 impl Pace {
-    async fn next(&mut self, is_anybody_dead: bool) {
+    async fn next(&mut self, shared: &Survival, vote: Option<Vote>, is_anybody_dead: bool) {
         if is_anybody_dead || Instant::now() < self.alert {
             return sleep(LOOK).await;
         }
@@ -90,9 +91,28 @@ impl Pace {
             }
             // Somebody may have died before his session was open.
             _ = self.sessions.changed() => {}
+            // The lock of a new leader must be seen held before it can prove a death.
+            () = other_vote(shared, vote) => {}
             () = beat::next(CALM) => {}
         }
     }
+}
+
+/// Waits until this node has another vote. An engine that has stopped tells of none.
+async fn other_vote(shared: &Survival, vote: Option<Vote>) {
+    let mut metrics = shared.raft().server_metrics();
+    while Some(metrics.borrow_watched().vote) == vote {
+        if metrics.changed().await.is_err() {
+            std::future::pending::<()>().await;
+        }
+    }
+}
+
+/// The vote of this node, and the leader that it names.
+fn leadership(shared: &Survival) -> (Vote, Option<NodeId>) {
+    let metrics = shared.raft().server_metrics();
+    let metrics = metrics.borrow_watched();
+    (metrics.vote, metrics.current_leader)
 }
 
 /// Looks at the locks. Runs until the node is dropped.
@@ -107,9 +127,16 @@ async fn end_sessions(shared: Arc<Survival>) {
     let mut told: BTreeMap<SessionId, (NodeId, Instant)> = BTreeMap::new();
     let mut tried = None;
     let mut seen_alive = BTreeSet::new();
+    let (mut last_vote, mut led_here) = (None, None);
     let mut renewed = Instant::now();
     loop {
-        pace.next(is_anybody_dead).await;
+        pace.next(&shared, last_vote, is_anybody_dead).await;
+        // In this order: whoever holds the lock is then the process that won this vote, or a later one.
+        let (vote, leader) = leadership(&shared);
+        if leader.is_some_and(|id| shared.links.host.evidence(id) == Evidence::Alive) {
+            led_here = Some(vote);
+        }
+        last_vote = Some(vote);
         if renewed.elapsed() > RENEW {
             renewed = Instant::now();
             shared.links.host.renew();
@@ -124,7 +151,7 @@ async fn end_sessions(shared: Arc<Survival>) {
             *known = now;
             is_new
         });
-        succeed(&shared, &dead, &mut tried).await;
+        succeed(&shared, &dead, led_here, &mut tried).await;
         for (session, _, is_durable) in dead {
             let is_leader = shared.is_leader();
             let leader =
@@ -175,23 +202,26 @@ fn look(
 /// the living voters that tell in time the one with most in its log, or else it would not win. Of those that live on this host the first
 /// one sees to it, so that they do not split the votes; where nobody wins, since that one is stopped, all stand when their time has
 /// come. The term and the log decide as in any election.
+///
+/// This election ignores the leader's lease. So a leader with a data folder counts as dead only under `led_here`, the last vote under
+/// which it was seen to hold its lock. It may have won a later one on another host.
 async fn succeed(
     shared: &Survival,
     dead: &[(SessionId, NodeId, bool)],
+    led_here: Option<Vote>,
     tried: &mut Option<(Vote, NodeId, Instant)>,
 ) {
     let is_dead = |id: &NodeId| dead.iter().any(|(_, node, _)| node == id);
     let raft = shared.raft();
-    let (vote, leader) = {
-        let metrics = raft.server_metrics();
-        let metrics = metrics.borrow_watched();
-        (metrics.vote, metrics.current_leader)
-    };
+    let (vote, leader) = leadership(shared);
+    let is_leader_dead = dead.iter().any(|(_, node, is_durable)| {
+        Some(*node) == leader && (!is_durable || led_here == Some(vote))
+    });
     let voters = shared.voters();
     let is_majority_alive = voters.iter().filter(|id| !is_dead(id)).count() > voters.len() / 2;
     let lives_here =
         |id: &NodeId| *id == shared.node || shared.links.host.evidence(*id) == Evidence::Alive;
-    let is_due = leader.is_some_and(|leader| is_dead(&leader))
+    let is_due = is_leader_dead
         && is_majority_alive
         && voters.iter().find(|id| lives_here(id)) == Some(&shared.node);
     if !is_due {

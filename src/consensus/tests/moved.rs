@@ -53,3 +53,69 @@ async fn a_moved_node_keeps_its_session_and_its_old_lock_proves_nothing() {
     write(&moved, "f", "w").await.unwrap();
     assert_eq!(moved.consensus.session(), Some(session));
 }
+
+/// Three durable voters, of which the last has just become the leader. It shares `host` with the first.
+async fn led_by_a_neighbour(
+    network: &MemoryNetwork,
+    host: &MemoryHost,
+    disk: &SimDisk,
+) -> [TestNode; 3] {
+    let nodes = [
+        durable(network, 1, host, &SimDisk::new()).await,
+        durable(network, 2, &MemoryHost::default(), &SimDisk::new()).await,
+        durable(network, 3, host, disk).await,
+    ];
+    form(&nodes).await;
+    until("all sessions", || nodes.iter().all(|it| it.consensus.status().sessions == 3)).await;
+    for heir in [&nodes[1], &nodes[2]] {
+        let leader = nodes.iter().find(|node| node.consensus.shared.is_leader()).unwrap();
+        let raft = leader.consensus.shared.raft();
+        raft.trigger().transfer_leader(heir.candidate.node).await.unwrap();
+        let follows = |node: &TestNode| node.consensus.status().leader == Some(heir.candidate.node);
+        until("another leader", || nodes.iter().all(follows)).await;
+        write(heir, "f", "v").await.unwrap();
+    }
+    nodes
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_durable_leader_that_dies_right_after_its_election_is_succeeded_without_a_timeout() {
+    let (network, host) = (MemoryNetwork::new(1), MemoryHost::default());
+    let [neighbour, other, killed] = led_by_a_neighbour(&network, &host, &SimDisk::new()).await;
+    for node in [&neighbour, &other] {
+        node.consensus.shared.raft().runtime_config().elect(false);
+    }
+    network.isolate(address(3));
+    host.kill(killed.candidate.node);
+    write(&neighbour, "f", "w").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_old_lock_forces_no_election_against_a_leader_that_has_moved() {
+    let (network, host, disk) = (MemoryNetwork::new(1), MemoryHost::default(), SimDisk::new());
+    let [neighbour, _other, killed] = led_by_a_neighbour(&network, &host, &disk).await;
+    let (id, term) = (killed.candidate.node, neighbour.consensus.status().term);
+    let neighbour = &neighbour.consensus;
+    neighbour.shared.raft().runtime_config().elect(false);
+    // Without a quorum, the session of the killed process stays open.
+    network.isolate(address(2));
+    network.isolate(address(3));
+    let disk = disk.power_cut(PowerCut::Everything);
+    host.kill(id);
+    until("an election that fails", || neighbour.status().term > term).await;
+    // The neighbour applies the new session a few looks after it has heard of the new leader.
+    let slow = Link { delay: Duration::from_millis(40), ..Link::default() };
+    network.set_link(address(4), address(1), slow);
+    network.set_link(address(1), address(4), slow);
+    let moved = durable(&network, 4, &MemoryHost::default(), &disk).await;
+    let is_elected = || {
+        // As if its lock file could not be removed.
+        drop(Place::Memory(host.clone()).hold(id, true).unwrap());
+        moved.consensus.shared.is_leader()
+    };
+    look_until(Duration::from_millis(1), "the moved node to lead", is_elected).await;
+    let term = moved.consensus.status().term;
+    until("a session", || moved.consensus.session().is_some()).await;
+    write(&moved, "f", "w").await.unwrap();
+    assert_eq!((neighbour.status().leader, neighbour.status().term), (Some(id), term));
+}
