@@ -2,6 +2,7 @@
 // Owns: one case for each promise of docs/from-redis.md. Invariant: each case has servers of its own.
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
+import { randomBytes } from "node:crypto";
 import { once } from "node:events";
 import { writeFileSync } from "node:fs";
 import { join } from "node:path";
@@ -54,6 +55,40 @@ for (const diskless of ["yes", "no"]) {
     assert.deepEqual(await digests(bridge.client, 5_000), await digests(old.client, 5_000));
   });
 }
+
+/** Breaks the link, and changes so much meanwhile that Redis must send a new snapshot. */
+function replaceBehindTheLink(old, keys, size) {
+  const change = old.client.multi().client("KILL", "TYPE", "replica").flushall();
+  for (const key of keys) change.set(key, randomBytes(size));
+  return change.exec();
+}
+const named = (prefix, length) => Array.from({ length }, (_, at) => prefix + at);
+
+await test("a Redis that dies while it sends a new snapshot costs the cluster no key", async () => {
+  const [old, keys] = [await redis(["--repl-diskless-sync", "yes", "--repl-backlog-size", "16kb"]), named("key", 400)];
+  await old.client.mset(keys.flatMap((key) => [key, "old"]));
+  const bridge = await following(old);
+  const other = await node(["serve"], bridge);
+  await old.client.config("SET", "rdb-key-save-delay", 100_000);
+  await replaceBehindTheLink(old, keys, 50_000);
+  await until(async () => (await other.client.mget(keys)).some((value) => value !== "old"));
+  await old.stop("SIGKILL");
+  await bridge.reaches("disconnected");
+  await bridge.follow("--promote", "--force");
+  assert.equal(await other.client.exists(keys), 400);
+});
+
+await test("a new snapshot that fits only without the old keys is loaded whole", async () => {
+  const old = await redis(["--repl-backlog-size", "16kb"]);
+  await replaceBehindTheLink(old, named("old", 60), 10_000);
+  const bridge = await following(old);
+  const other = await node(["serve"], bridge);
+  await other.client.config("SET", "maxmemory", "1mb");
+  await replaceBehindTheLink(old, named("new", 60), 10_000);
+  await until(async () => (await other.client.exists(named("new", 60))) === 60);
+  await bridge.follow("--promote");
+  assert.equal(await other.client.dbsize(), 60);
+});
 
 await test("another node continues for a killed bridge, and applies nothing twice", async () => {
   const old = await redis(["--repl-backlog-size", "64mb"]);

@@ -18,6 +18,7 @@ use super::snapshot::{self, Extent};
 use super::steps::{BYTES_MAX, OPERATIONS_MAX, Steps};
 use crate::command::bridge::StreamPlace;
 use crate::command::{self, Command, Operation};
+use crate::keyspace::Keyspace;
 use crate::pubsub::{Draft, Kind};
 use crate::resp::{Decoder, Limits};
 
@@ -62,7 +63,7 @@ async fn replicate(shared: &Shared, steps: &Mutex<Steps>) -> Result<Infallible, 
         (["+FULLRESYNC", history, offset], _) => {
             let offset = offset.parse().map_err(|_| Error::redis(reply.as_bytes()))?;
             shared.show(&Activity::Loading);
-            start_over(&mut link, steps).await?;
+            start_over(shared, &mut link, steps).await?;
             StreamPlace { history: (*history).to_owned(), offset, database: 0 }
         }
         _ => return Err(Error::redis(reply.as_bytes())),
@@ -73,17 +74,28 @@ async fn replicate(shared: &Shared, steps: &Mutex<Steps>) -> Result<Infallible, 
     stream.run(link).await
 }
 
-/// Replaces all keys by those of the snapshot that comes.
-async fn start_over(link: &mut Link, steps: &Mutex<Steps>) -> Result<(), Error> {
+/// Replaces all keys by those of the snapshot that comes. If that breaks off, the cluster still has the old ones.
+async fn start_over(shared: &Shared, link: &mut Link, steps: &Mutex<Steps>) -> Result<(), Error> {
     let line = link.line().await?;
     let extent = Extent::parse(&line).ok_or_else(|| Error::redis(line.as_bytes()))?;
-    let flush = Command::parse(&["FLUSHALL".into()]).expect("FLUSHALL needs no argument");
     {
         let mut steps = steps.lock().await;
-        (steps.mark.place, steps.mark.refused) = (None, 0);
-        steps.commit(vec![Operation::new(0, flush)]).await?;
+        (steps.mark.place, steps.mark.refused, steps.was_full) = (None, 0, false);
+        steps.commit(Vec::new()).await?;
     }
-    snapshot::load(link, extent, steps).await
+    let had_keys = shared.keys() > 0;
+    let before = shared.node.consensus().with_state(Keyspace::snapshot);
+    snapshot::load(link, extent, before, steps).await?;
+    let mut steps = steps.lock().await;
+    if had_keys && steps.was_full {
+        // Redis has just shown that it has everything, and its keys may fit without the old ones.
+        let flush = Command::parse(&["FLUSHALL".into()]).expect("FLUSHALL needs no argument");
+        steps.commit(vec![Operation::new(0, flush)]).await?;
+        let why =
+            "its snapshot did not fit beside the old keys, so it is loaded again without them";
+        return Err(io::Error::other(why).into());
+    }
+    Ok(())
 }
 
 /// What has come since the last step.

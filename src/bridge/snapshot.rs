@@ -1,8 +1,9 @@
 //! The snapshot with which Redis begins: an RDB file that arrives on a connection.
 //!
-//! Owns the way from its bytes to steps. A thread of its own decodes it. Invariant: no more of it is in memory than a few pieces
-//! and one value.
+//! Owns the way from its bytes to steps. A thread of its own decodes it. Invariants: no more of it is in memory than a few pieces
+//! and one value; and a key that it lacks is removed only when all of it has been read.
 
+use std::collections::BTreeSet;
 use std::io::{self, Read};
 
 use bytes::{Buf, Bytes};
@@ -13,7 +14,8 @@ use super::link::{Link, QUIET_MAX, within};
 use super::parts;
 use super::steps::{BYTES_MAX, OPERATIONS_MAX, Steps};
 use crate::codec;
-use crate::command::Operation;
+use crate::command::{KeyCommand, Operation};
+use crate::keyspace::Snapshot;
 use crate::rdb::FileReader;
 
 /// The operations of one step, or the reason why something is left out.
@@ -38,16 +40,17 @@ impl Extent {
     }
 }
 
-/// Writes the keys of the snapshot into the cluster.
+/// Writes the keys of the snapshot over those that the cluster had `before`, and then removes the others.
 pub(super) async fn load(
     link: &mut Link,
     extent: Extent,
+    before: Snapshot,
     steps: &Mutex<Steps>,
 ) -> Result<(), Error> {
     let (pieces, incoming) = mpsc::channel(4);
     let (outbox, mut portions) = mpsc::channel(2);
     let incoming = Incoming { pieces: incoming, piece: Bytes::new() };
-    let decoded = tokio::task::spawn_blocking(move || decode(incoming, &outbox));
+    let decoded = tokio::task::spawn_blocking(move || decode(incoming, before, &outbox));
     let write = async move {
         while let Some(portion) = portions.recv().await {
             match portion {
@@ -95,32 +98,46 @@ async fn receive(
 }
 
 /// Ends early when nobody takes the portions. Blocks.
-fn decode(mut incoming: Incoming, to: &mpsc::Sender<Portion>) -> Result<(), Error> {
+fn decode(
+    mut incoming: Incoming,
+    before: Snapshot,
+    to: &mpsc::Sender<Portion>,
+) -> Result<(), Error> {
+    let copy = |(database, key)| (database, Bytes::copy_from_slice(key));
+    let mut others: BTreeSet<(u8, Bytes)> = before.stored_keys().map(copy).collect();
+    // It would keep each value that is overwritten.
+    drop(before);
     let send = |portion| to.blocking_send(portion).map_err(|_| io::Error::other("given up"));
-    let mut reader = FileReader::open(&mut incoming)?;
     let (mut held, mut bytes) = (Vec::new(), 0_usize);
+    let mut hold = |operation: Operation| {
+        let size = codec::size_of(&operation);
+        bytes = bytes.saturating_add(size);
+        if held.len() >= OPERATIONS_MAX || bytes > BYTES_MAX {
+            send(Ok(std::mem::take(&mut held)))?;
+            bytes = size;
+        }
+        held.push(operation);
+        io::Result::Ok(())
+    };
+    let mut reader = FileReader::open(&mut incoming)?;
     while let Some(entry) =
         reader.next_key().map_err(|source| Error::Unreadable { origin: reader.origin(), source })?
     {
+        if let Ok(database) = u8::try_from(entry.database) {
+            others.remove(&(database, entry.key.clone()));
+        }
         for operation in parts::operations(entry) {
-            let operation = match operation {
-                Ok(operation) => operation,
-                Err(error) => {
-                    send(Err(error.to_string()))?;
-                    continue;
-                }
-            };
-            let size = codec::size_of(&operation);
-            bytes = bytes.saturating_add(size);
-            if held.len() >= OPERATIONS_MAX || bytes > BYTES_MAX {
-                send(Ok(std::mem::take(&mut held)))?;
-                bytes = size;
+            match operation {
+                Ok(operation) => hold(operation)?,
+                Err(error) => send(Err(error.to_string()))?,
             }
-            held.push(operation);
         }
     }
     for left_out in reader.left_out() {
         send(Err(format!("not supported: {left_out:?}")))?;
+    }
+    for (database, key) in others {
+        hold(Operation::new(database, KeyCommand::Delete { keys: vec![key] }.into()))?;
     }
     send(Ok(held))?;
     // Up to the end of the delimiter.

@@ -25,6 +25,8 @@ pub(super) struct Steps {
     node: Node,
     /// What the next step writes.
     pub(super) mark: BridgeMark,
+    /// Whether an operation was refused at the limit on the state.
+    pub(super) was_full: bool,
 }
 
 impl Steps {
@@ -35,7 +37,7 @@ impl Steps {
             BridgeMark { node: id, step: 0, primary: Primary::Cluster, place: None, refused: 0 };
         let next =
             |last: BridgeMark| BridgeMark { node: id, step: last.step.saturating_add(1), ..last };
-        Self { node, mark: last.map_or(first, next) }
+        Self { node, mark: last.map_or(first, next), was_full: false }
     }
 
     /// Makes `primary` the side that takes writes.
@@ -63,6 +65,7 @@ impl Steps {
                 Ok(Reply::Array(replies)) => {
                     for reply in replies {
                         if let Reply::Error(error) = reply {
+                            self.was_full |= error.to_string().starts_with("OOM ");
                             self.refuse(&error);
                         }
                     }

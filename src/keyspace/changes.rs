@@ -69,6 +69,14 @@ impl Snapshot {
         live.map(|(key, _)| &**key)
     }
 
+    /// All keys with their databases, be they due or not.
+    pub(crate) fn stored_keys(&self) -> impl Iterator<Item = (u8, &[u8])> {
+        (0..DATABASES).flat_map(move |database| {
+            let shards = (0..SHARDS).filter_map(move |at| self.shard(database, at));
+            shards.flat_map(Shard::iter).map(move |(key, _)| (database, &**key))
+        })
+    }
+
     fn record(&self, database: u8, key: &[u8]) -> Option<&Record> {
         self.shard(database, shard_of(key))?.get(key)
     }
