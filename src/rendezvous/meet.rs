@@ -8,6 +8,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::Error;
@@ -31,6 +32,9 @@ const SURVIVAL_MAX: Duration = Duration::from_secs(3);
 /// How long it may take to give a node up.
 const GIVE_UP_MAX: Duration = Duration::from_secs(5);
 
+/// What starts the nodes of a meeting.
+pub type Starter = dyn Fn(Config) -> BoxFuture<'static, Result<Node, StartError>> + Send + Sync;
+
 /// Starts a node and takes it into the cluster of this place.
 pub(super) async fn meet(
     place: &MeetingPlace,
@@ -38,11 +42,24 @@ pub(super) async fn meet(
     keep_state: Duration,
     patience: Duration,
 ) -> Result<Node, Error> {
+    let locks = place.locks(config.node.lock_dir.as_ref());
+    meet_on(place, config, (locks, &Node::start), keep_state, patience).await
+}
+
+/// The same with nodes that `starter` gives, and which hold their locks in `locks`.
+pub(super) async fn meet_on(
+    place: &MeetingPlace,
+    config: &Config,
+    (locks, starter): (Place, &Starter),
+    keep_state: Duration,
+    patience: Duration,
+) -> Result<Node, Error> {
     let meeting = Meeting {
         place,
         config,
         keep_state,
-        locks: place.locks(config.node.lock_dir.as_ref()),
+        locks,
+        starter,
         needs_secret: !config.can_be_joined(),
         began: Instant::now(),
         patience,
@@ -64,6 +81,7 @@ struct Meeting<'a> {
     /// How old a saved state may be that this node loads; zero: it loads none, and saves none.
     keep_state: Duration,
     locks: Place,
+    starter: &'a Starter,
     /// Whether the secret is the one of the place.
     needs_secret: bool,
     began: Instant,
@@ -226,7 +244,7 @@ impl Meeting<'_> {
         config.node.seeds = seeds;
         config.node.restore = saved;
         config.cluster.secret = secret.cloned().or(config.cluster.secret);
-        Ok(Node::start(config).await?)
+        Ok((self.starter)(config).await?)
     }
 
     /// Comes back when there is no hope left to join through `seeds`: they are dead, or take too long.

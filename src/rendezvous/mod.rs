@@ -39,6 +39,7 @@ use futures_util::future::BoxFuture;
 
 pub use self::doctor::{Finding, Verdict, examine};
 pub use self::error::Error;
+pub use self::meet::Starter;
 use self::place::MeetingPlace;
 use crate::host;
 use crate::ids::Label;
@@ -199,6 +200,24 @@ impl Options {
             meet::meet(&place, &config, self.keep_state, PATIENCE).await
         })
     }
+}
+
+/// As [`start_in`], for a simulation: `starter` gives the nodes, which hold their locks in `locks`. See [`Node::assemble`].
+///
+/// # Errors
+/// As [`start`].
+pub fn assemble_in<'a>(
+    folder: &'a Path,
+    config: Config,
+    locks: host::Place,
+    starter: &'a Starter,
+) -> BoxFuture<'a, Result<Node, Error>> {
+    Box::pin(async move {
+        let name = config.cluster.id.clone();
+        let place = MeetingPlace::open(folder, &name)?;
+        let config = fit(config, name, &place)?;
+        meet::meet_on(&place, &config, (locks, starter), KEEP_STATE, PATIENCE).await
+    })
 }
 
 /// The folder in which processes meet unless they are told another: the one that `QUORATE_RENDEZVOUS` names, else

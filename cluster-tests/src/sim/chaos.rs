@@ -486,7 +486,7 @@ impl World {
         targets: &[usize],
         length: Duration,
     ) -> Option<(String, Effect)> {
-        let loses = kind == Kind::Wipe || !self.setup.is_durable;
+        let loses = kind == Kind::Wipe || !(self.setup.is_durable || self.setup.has_journals);
         let mut chosen: Vec<usize> = Vec::new();
         for number in targets {
             chosen.push(*number);

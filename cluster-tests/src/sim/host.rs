@@ -15,10 +15,12 @@ use quorate::storage::{Disk, SimDisk, Survival};
 use quorate::time::{Clock, Timestamp};
 use quorate::transport::{MemoryNetwork, Socket};
 use quorate::{Config, Node};
+use tempfile::TempDir;
 use tokio::runtime::Runtime;
 use tokio::sync::watch;
 
 use super::invariants::Eyes;
+use super::meeting::{self, Met};
 use super::view::HostView;
 use crate::failure::Failure;
 
@@ -44,6 +46,8 @@ struct Process {
     left: watch::Sender<bool>,
     /// Whether it was told to: the program around it asks for nothing more.
     leaves: Arc<AtomicBool>,
+    /// How its meeting has ended, if it has one.
+    met: Option<Met>,
 }
 
 /// One simulated machine.
@@ -60,6 +64,8 @@ pub struct Host {
     /// Thousandths of a step that its clock has yet to make up for.
     owed: u32,
     disk: Option<SimDisk>,
+    /// Where its processes meet the others, if they do.
+    pub(super) folder: Option<Arc<TempDir>>,
     /// How far the wall clock is off, in milliseconds.
     skew: Arc<AtomicI64>,
     process: Option<Process>,
@@ -79,6 +85,7 @@ impl Host {
             rate: 1000,
             owed: 0,
             disk,
+            folder: None,
             skew: Arc::default(),
             process: None,
             has_threads: Arc::default(),
@@ -109,15 +116,16 @@ impl Host {
         let disk = self.disk.clone().map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
         let locks = Place::Memory(locks.clone());
         let witness = Some(eyes.open(self.number, self.incarnation + 1));
-        let node = runtime.block_on(async move {
+        let folder = self.folder.as_ref().map(|folder| folder.path().join("meet"));
+        let (node, met) = runtime.block_on(async move {
             let true_clock = Clock::simulated(Timestamp::from_millis(EPOCH).saturating_add(now));
             let clock = Clock::new(move || {
                 let skew = skew.load(Ordering::Relaxed);
                 Timestamp::from_millis(true_clock.now().as_millis().saturating_add_signed(skew))
             });
-            Node::assemble(config, Parts { socket, clock, rng_seed, locks, disk, witness }).await
-        });
-        let node = node.map_err(|error| Failure::new(error.to_string()))?;
+            let parts = Parts { socket, clock, rng_seed, locks, disk, witness };
+            meeting::start(folder, config, parts).await
+        })?;
         let (stop, stopped) = watch::channel(None);
         let watched = node.clone();
         let _watching = runtime.spawn(async move {
@@ -136,6 +144,7 @@ impl Host {
             stopped,
             left,
             leaves,
+            met,
         });
         Ok(())
     }
@@ -233,7 +242,15 @@ impl Host {
     /// Tells why the node has stopped by itself, if it has.
     #[must_use]
     pub fn failure(&self) -> Option<String> {
-        self.process.as_ref()?.stopped.borrow().clone()
+        let process = self.process.as_ref()?;
+        let unmet = || process.met.as_ref()?.borrow().clone()?.err();
+        process.stopped.borrow().clone().or_else(unmet)
+    }
+
+    /// Tells whether its process is on its way into the cluster that meets in a folder.
+    pub(super) fn is_meeting(&self) -> bool {
+        let met = self.process.as_ref().and_then(|process| process.met.as_ref());
+        met.is_some_and(|met| met.borrow().is_none())
     }
 
     /// The node, if its process lives.
@@ -287,7 +304,13 @@ impl Host {
         F: Future<Output = ()> + Send + 'static,
     {
         if let Some(process) = &self.process {
-            let _task = process.runtime.spawn(task(process.node.clone()));
+            let (task, met) = (task(process.node.clone()), process.met.clone());
+            let _task = process.runtime.spawn(async move {
+                if let Some(mut met) = met {
+                    let _is_over = met.wait_for(Option::is_some).await.is_ok();
+                }
+                task.await;
+            });
         }
     }
 }

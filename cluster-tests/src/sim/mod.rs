@@ -16,6 +16,7 @@ pub mod fleet;
 pub mod host;
 pub mod invariants;
 pub mod levels;
+mod meeting;
 pub mod nemesis;
 pub mod run;
 pub mod scenario;

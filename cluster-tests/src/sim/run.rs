@@ -145,7 +145,8 @@ fn at_seconds(seconds: f64) -> Duration {
 
 /// Tells of machines on which something ran beside the simulation, so that the seed may give something else next time.
 fn find_threads(world: &mut World) {
-    let with_threads = world.hosts.iter().filter(|host| host.has_threads());
+    let with_threads =
+        world.hosts.iter().filter(|host| host.has_threads() && host.folder.is_none());
     let numbers: Vec<_> = with_threads.map(|host| host.number).collect();
     for number in numbers {
         world.find(format!("n{number} has started a thread, which no seed governs"));

@@ -43,6 +43,9 @@ pub struct Scenario {
     /// Whether there are two processes on one machine, in memory.
     #[serde(default)]
     pub is_pair: bool,
+    /// Whether those meet in a folder and keep journals there.
+    #[serde(default)]
+    pub has_journals: bool,
     /// How many nodes there are at first.
     pub nodes: Option<usize>,
     /// How many machines more.
@@ -86,7 +89,7 @@ impl Scenario {
     pub fn setup(&self) -> Setup {
         let mut setup = Setup::draw(self.seed, Duration::from_secs(self.seconds));
         if self.is_pair {
-            setup = setup.into_pair();
+            setup = Setup { has_journals: self.has_journals, ..setup.into_pair() };
         }
         let Self { nodes, spares, is_durable, voters_target, snapshot_log_bytes, rate, .. } = self;
         setup.nodes = nodes.unwrap_or(setup.nodes);

@@ -107,6 +107,8 @@ pub struct Setup {
     pub is_durable: bool,
     /// Whether all run on one machine, so that each knows of the others' deaths.
     pub is_one_machine: bool,
+    /// Whether the processes of a pair meet in a folder and keep journals, so that both may be killed. No seed draws it.
+    pub has_journals: bool,
     /// How many nodes shall vote.
     pub voters_target: u16,
     /// The times of the cluster.
@@ -187,6 +189,7 @@ impl Setup {
             spares,
             is_durable,
             is_one_machine,
+            has_journals: false,
             voters_target,
             times,
             snapshot_log_bytes: sizes.pick(&[2, 6, 16, 64, 65_536]).unwrap_or(64) * 1024,

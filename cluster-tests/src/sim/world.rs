@@ -75,7 +75,7 @@ pub struct World {
     pub(super) installed: BTreeMap<String, u64>,
     pub(super) skipped: BTreeMap<String, u64>,
     locks: Vec<MemoryHost>,
-    invariants: Invariants,
+    pub(super) invariants: Invariants,
     /// The last things that happened.
     events: VecDeque<String>,
     is_verbose: bool,
@@ -102,7 +102,7 @@ impl World {
             let delay = Duration::from_millis(root.below(300) as u64);
             Seat { start_at: is_wanted.then_some(delay), is_wanted, ..Seat::default() }
         });
-        let world = Self {
+        let mut world = Self {
             seats: seats.collect(),
             now: Duration::ZERO,
             ground,
@@ -120,6 +120,7 @@ impl World {
             leaders: BTreeMap::new(),
             setup,
         };
+        world.prepare_meeting();
         world.set_clocks();
         world
     }
@@ -259,7 +260,8 @@ impl World {
             }
             let seat = &self.seats[number];
             let is_due = seat.start_at.is_some_and(|at| at <= self.now);
-            if is_due && !self.hosts[number].is_alive() {
+            if is_due && !self.hosts[number].is_alive() && self.may_start() {
+                self.renew_invariants();
                 self.start(number);
             }
         }
