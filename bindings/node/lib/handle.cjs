@@ -56,7 +56,7 @@ class Handle {
 
   /** Does a command; arrays among its words are spread. */
   command(words, manner = PATIENT) {
-    return this.shared.ask((call) => {
+    return this.shared.askWithinLimit((call) => {
       // Fake timers of a game's tests can hold `queueMicrotask` back, but no promise.
       if (this.lane.command(call, spread(words), manner) === true) Promise.resolve().then(() => this.lane.endTurn());
     });
@@ -65,11 +65,11 @@ class Handle {
   /** Does several commands in one step; gives what each came to. */
   transaction(commands, manner = PATIENT) {
     const words = commands.map(spread);
-    return this.shared.ask((call) => this.lane.transaction(call, words, manner));
+    return this.shared.askWithinLimit((call) => this.lane.transaction(call, words, manner));
   }
 
   publish(channel, payload, isCounted = false) {
-    return this.shared.ask((call) => this.lane.publish(call, word(channel), word(payload), isCounted));
+    return this.shared.askWithinLimit((call) => this.lane.publish(call, word(channel), word(payload), isCounted));
   }
 
   subscribe(name, isPattern = false) {
@@ -81,17 +81,17 @@ class Handle {
   }
 
   channels(pattern) {
-    return this.shared.ask((call) => this.lane.channels(call, word(pattern)));
+    return this.shared.askWithinLimit((call) => this.lane.channels(call, word(pattern)));
   }
 
   request(channel, payload, timeoutMs, manner) {
-    return this.shared.ask((call) => this.lane.request(call, word(channel), word(payload), timeoutMs, manner));
+    return this.shared.askWithinLimit((call) => this.lane.request(call, word(channel), word(payload), timeoutMs, manner));
   }
 
   /** Asks the driver, whose calls keep an order of their own, as on the connection of RedisDriver. */
   drive(name, ...words) {
     this.driverLane ??= this.shared.native.lane(this.shared.next(), false);
-    return this.shared.ask((call) => this.driverLane.driver(call, name, words));
+    return this.shared.askWithinLimit((call) => this.driverLane.driver(call, name, words));
   }
 
   driverHas(roomId) {

@@ -30,6 +30,7 @@ function record(list) {
   return fields;
 }
 
+/** A method that only passes a command on is not `async`, which would hold one more promise for each call. */
 class ClusterPresence extends Leaderboard {
   constructor(options) {
     super();
@@ -70,56 +71,56 @@ class ClusterPresence extends Leaderboard {
     return (await this.handle.command(["EXISTS", key])) === 1;
   }
 
-  async set(key, value) {
+  set(key, value) {
     return settled(this.handle.command(["SET", key, value]));
   }
 
-  async setex(key, value, seconds) {
+  setex(key, value, seconds) {
     return settled(this.handle.command(["SETEX", key, seconds, value]));
   }
 
-  async expire(key, seconds) {
+  expire(key, seconds) {
     return settled(this.handle.command(["EXPIRE", key, seconds]));
   }
 
-  async get(key) {
+  get(key) {
     return this.handle.command(["GET", key]);
   }
 
-  async del(key) {
+  del(key) {
     return settled(this.handle.command(["DEL", key]));
   }
 
-  async sadd(key, value) {
+  sadd(key, value) {
     return settled(this.handle.command(["SADD", key, value]));
   }
 
-  async smembers(key) {
+  smembers(key) {
     return this.handle.command(["SMEMBERS", key]);
   }
 
-  async sismember(key, field) {
+  sismember(key, field) {
     return this.handle.command(["SISMEMBER", key, field]);
   }
 
-  async srem(key, value) {
+  srem(key, value) {
     return this.handle.command(["SREM", key, value]);
   }
 
-  async scard(key) {
+  scard(key) {
     return this.handle.command(["SCARD", key]);
   }
 
-  async sinter(...keys) {
+  sinter(...keys) {
     return this.handle.command(["SINTER", ...keys]);
   }
 
-  async hset(key, field, value) {
+  hset(key, field, value) {
     // An `await` here would keep the value in memory until the answer comes.
     return this.handle.command(["HSET", key, field, value]).then((count) => count > 0);
   }
 
-  async hincrby(key, field, value) {
+  hincrby(key, field, value) {
     return this.handle.command(["HINCRBY", key, field, value]);
   }
 
@@ -132,7 +133,7 @@ class ClusterPresence extends Leaderboard {
     return typeof sum === "number" ? sum : undefined;
   }
 
-  async hget(key, field) {
+  hget(key, field) {
     return this.handle.command(["HGET", key, field]);
   }
 
@@ -144,39 +145,39 @@ class ClusterPresence extends Leaderboard {
     return (await this.handle.command(["HDEL", key, field])) > 0;
   }
 
-  async hlen(key) {
+  hlen(key) {
     return this.handle.command(["HLEN", key]);
   }
 
-  async incr(key) {
+  incr(key) {
     return this.handle.command(["INCR", key]);
   }
 
-  async decr(key) {
+  decr(key) {
     return this.handle.command(["DECR", key]);
   }
 
-  async llen(key) {
+  llen(key) {
     return this.handle.command(["LLEN", key]);
   }
 
-  async rpush(key, ...values) {
+  rpush(key, ...values) {
     return this.handle.command(["RPUSH", key, ...values]);
   }
 
-  async lpush(key, ...values) {
+  lpush(key, ...values) {
     return this.handle.command(["LPUSH", key, ...values]);
   }
 
-  async rpop(key) {
+  rpop(key) {
     return this.handle.command(["RPOP", key]);
   }
 
-  async lpop(key) {
+  lpop(key) {
     return this.handle.command(["LPOP", key]);
   }
 
-  async brpop(...args) {
+  brpop(...args) {
     return this.handle.command(["BRPOP", ...args]);
   }
 

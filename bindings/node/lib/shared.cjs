@@ -15,6 +15,11 @@ const [ANSWER, FAILURE, MESSAGE, LOST, EVENT, REQUEST] = [0, 1, 2, 3, 4, 5];
 /** How long what was asked before a leave may take, and how long the leave itself. */
 const FLUSH_MAX_MS = 5_000;
 const LEAVE_MAX_MS = 5_000;
+/**
+ * The most calls of a node that wait for their answers. The addon limits only those that it has not begun. Answers come between turns of
+ * the event loop, so one long turn could make any number of calls, each of which holds its promises.
+ */
+const UNANSWERED_MAX = 131_072;
 /** A timer of this length only holds the event loop. */
 const FOREVER_MS = 2 ** 31 - 1;
 
@@ -54,6 +59,7 @@ class Shared {
     this.left = undefined;
     this.isGone = false;
     this.backlogError = undefined;
+    this.tooMany = undefined;
     this.hold = setInterval(() => {}, FOREVER_MS).unref();
     try {
       this.native = new NativeNode(options, () => this.pump());
@@ -77,6 +83,22 @@ class Shared {
         reject(this.failureOf(error));
       }
     });
+  }
+
+  /**
+   * As `ask`, for a call of which a program may make any number. Those beyond the limit share one promise.
+   *
+   * @param {(number: number) => void} begin
+   * @returns {Promise<any>}
+   */
+  askWithinLimit(begin) {
+    if (this.calls.size < UNANSWERED_MAX) return this.ask(begin);
+    if (!this.tooMany) {
+      const text = `TRYAGAIN ${UNANSWERED_MAX} calls have no answer yet; it had no effect; await earlier calls first`;
+      this.tooMany = Promise.reject(new QuorateError("TRYAGAIN", text));
+      Promise.resolve().then(() => (this.tooMany = undefined));
+    }
+    return this.tooMany;
   }
 
   /**

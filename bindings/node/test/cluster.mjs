@@ -9,8 +9,11 @@ const MEMBER = fileURLToPath(new URL("member.mjs", import.meta.url));
 
 /** A process with a presence and a node on it. */
 class Member {
-  constructor(options, env = {}) {
+  /** `dataMax` is how many bytes the system lets the process use. */
+  constructor(options, env = {}, dataMax = 0) {
+    const execArgv = ["-c", `ulimit -d ${Math.floor(dataMax / 1024)} && exec "$0" "$@"`, process.execPath];
     this.child = fork(MEMBER, [JSON.stringify(options)], {
+      ...(dataMax ? { execPath: "sh", execArgv } : {}),
       env: { ...process.env, ...env },
       stdio: ["ignore", "inherit", "inherit", "ipc"],
     });
@@ -59,8 +62,8 @@ export async function cluster(t, count) {
 }
 
 /** Starts processes at once, which meet in a folder; they end with the test `t`. */
-export async function meeting(t, folder, options, env = {}) {
-  const members = options.map((own) => new Member(own, { QUORATE_RENDEZVOUS: folder, ...env }));
+export async function meeting(t, folder, options, dataMax = 0, env = {}) {
+  const members = options.map((own) => new Member(own, { QUORATE_RENDEZVOUS: folder, ...env }, dataMax));
   t.after(() => Promise.all(members.map((member) => member.kill())));
   await Promise.all(members.map((member) => member.call("node.ready")));
   return members;

@@ -85,7 +85,7 @@ test("processes of two machines are one cluster by QUORATE_URL alone, which no s
   const secret = "5e".repeat(32);
   const env = { QUORATE_URL: `quorate://${secret}@127.0.0.1:${socket.address().port}/fleet` };
   socket.close();
-  const all = (await Promise.all([meeting(t, place(t), [{}, {}], env), meeting(t, place(t), [{}], env)])).flat();
+  const all = (await Promise.all([meeting(t, place(t), [{}, {}], 0, env), meeting(t, place(t), [{}], 0, env)])).flat();
   const statuses = await Promise.all(all.map((member) => member.call("node.status")));
   assert.equal(new Set(statuses.map(({ cluster }) => `${cluster.id} ${cluster.formation}`)).size, 1);
   assert.equal(statuses[0].cluster.id, "fleet");

@@ -34,6 +34,14 @@ const own = {
     await counting.end;
     return [counting.acknowledged, counting.unknown];
   },
+  /** Sends commands in turn until one fails. `#` stands for a number, and `V` for a value of `size` bytes that begins with it. */
+  async fill(commands, size) {
+    for (let at = 0; ; at += 1) {
+      const value = String(at).padEnd(size, "x");
+      const words = commands[at % commands.length].map((word) => (word === "V" ? value : word.replace("#", at)));
+      await node.command(...words);
+    }
+  },
   persist: (room) => driver.persist(room),
   bind: (key, value) => node.bound.set(key, value),
   respond: (channel) => node.respond(channel, (payload) => `${payload} from ${process.pid}`).then(() => process.pid),

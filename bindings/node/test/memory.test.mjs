@@ -2,22 +2,25 @@
 // Owns: what a game sees of both limits. Does not own: how the state is counted. Invariant: every node leaves.
 import assert from "node:assert/strict";
 import { randomBytes } from "node:crypto";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
 import { test } from "node:test";
 import { ClusterDriver, ClusterPresence, Node } from "quorate";
-import { until } from "./cluster.mjs";
+import { meeting, until } from "./cluster.mjs";
 
 const value = "x".repeat(4000);
 const script = "return redis.call('SET', KEYS[1], ARGV[1])";
 
-/** @type {Array<(at: number) => Array<string | number>>} */
+/** One command for each type of value, and a script, as `fill` of `member.mjs` takes them. */
 const writes = [
-  (at) => ["SET", `key:${at}`, value],
-  (at) => ["HSET", "hash", at, value],
-  () => ["RPUSH", "list", value],
-  (at) => ["SADD", "set", at + value],
-  (at) => ["ZADD", "sorted", at, at + value],
-  () => ["XADD", "stream", "*", "field", value],
-  (at) => ["EVAL", script, 1, `key:${at}`, value],
+  ["SET", "key:#", "V"],
+  ["HSET", "hash", "#", "V"],
+  ["RPUSH", "list", "V"],
+  ["SADD", "set", "V"],
+  ["ZADD", "sorted", "#", "V"],
+  ["XADD", "stream", "*", "field", "V"],
+  ["EVAL", script, "1", "script:#", "V"],
 ];
 
 test("each type fills the state, and rooms are listed all the same", async (t) => {
@@ -32,7 +35,9 @@ test("each type fills the state, and rooms are listed all the same", async (t) =
   for (const write of writes) {
     await node.command("FLUSHALL");
     const fill = async () => {
-      for (let at = 0; at < 100; at += 1) await node.command(...write(at));
+      for (let at = 0; at < 100; at += 1) {
+        await node.command(...write.map((word) => (word === "V" ? at + value : word.replace("#", String(at)))));
+      }
     };
     await assert.rejects(fill, { code: "OOM" });
   }
@@ -41,6 +46,65 @@ test("each type fills the state, and rooms are listed all the same", async (t) =
   assert.equal(await presence.hincrbyex("ch:game", value + value, 1, 9), 1);
   await driver.persist({ roomId: "room", name: "game", metadata: { value } }, true);
   assert.equal(await driver.has("room"), true);
+});
+
+const onLinux = { skip: process.platform !== "linux" && "only Linux tells a process of its limits" };
+
+test("full processes with 400 MB each survive, restart, and take in a new one", onLinux, async (t) => {
+  const [dataMax, folder] = [400_000_000, mkdtempSync(join(tmpdir(), "quorate-memory-"))];
+  const all = [];
+  t.after(async () => {
+    await Promise.all(all.map((member) => member.kill()));
+    rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+  });
+  const start = async (count) => {
+    const members = await meeting(t, folder, Array(count).fill({}), dataMax);
+    all.push(...members);
+    return members;
+  };
+  const usage = async (member) => {
+    await member.call("node.command", "DBSIZE");
+    const { state_bytes, state_max_bytes } = await member.call("node.status");
+    return [state_bytes, state_max_bytes];
+  };
+
+  const first = await start(3);
+  await until("three voters", async () => (await first[0].call("node.status")).voters.length === 3);
+  const limit = await until("a limit", async () => (await usage(first[0]))[1]);
+  assert.ok(limit < dataMax / 4, `a limit of ${limit}`);
+  await assert.rejects(first[0].call("fill", writes, 100_000), { code: "OOM" });
+  const [used] = await usage(first[0]);
+  assert.ok(used > limit * 0.99, `${used} of ${limit}`);
+  for (const member of first) assert.deepEqual(await usage(member), [used, limit]);
+
+  // One of the next processes reads a journal, and the others get the state from it.
+  await Promise.all(first.map((member) => member.kill()));
+  const next = [...(await start(3)), ...(await start(1))];
+  for (const member of next) assert.deepEqual(await usage(member), [used, limit]);
+
+  const grow = () => next[3].call("node.command", "SETRANGE", "more", 200_000, "x");
+  await assert.rejects(grow, { code: "OOM" });
+  await next[3].call("persist", { roomId: "room", name: "game" });
+  await next[3].call("node.del", "list");
+  assert.equal(await grow(), 200_001);
+});
+
+test("one turn of the event loop makes at most 131,072 calls, however fast the node is", async (t) => {
+  const presence = new ClusterPresence({ alone: true });
+  const node = new Node(presence);
+  t.after(() => {
+    presence.shutdown();
+    return node.leave();
+  });
+  await node.ready();
+  // No queue of the addon is full: it takes 65,536 calls of each object.
+  const nodes = [new Node(presence), new Node(presence), new Node(presence)];
+  t.after(() => Promise.all(nodes.map((other) => other.leave())));
+  const calls = Array.from({ length: 131_075 }, (_, at) => nodes[at % 3].command("INCR", "count").catch((error) => error));
+  const refused = (await Promise.all(calls)).filter((outcome) => outcome instanceof Error);
+  assert.equal(refused.length, 3);
+  assert.match(refused[0].message, /^TRYAGAIN 131072 calls have no answer yet/);
+  assert.equal(await presence.incr("count"), 131_073);
 });
 
 test("writes that nobody awaits are refused when 64 MiB of them wait", async (t) => {
