@@ -66,8 +66,9 @@ fn fail(code: u8, text: &str) -> ExitCode {
     ExitCode::from(code)
 }
 
-/// What `info` means: these tell much at that level that only their developers need.
-const INFO: &str = "info,openraft=error,chitchat=warn";
+/// What `info` means: these tell much at that level that only their developers need. `openraft::raft` logs each call that
+/// meets a planned restart of the engine.
+const INFO: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
 
 /// Sends logs to standard error, from the level that `QUORATE_LOG` names.
 fn log_to_stderr() -> Result<(), Failure> {

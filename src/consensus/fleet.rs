@@ -26,7 +26,7 @@ impl Consensus {
     pub(crate) fn distance(&self) -> Duration {
         let (sessions, peers) = (self.sessions(), &self.shared.links.peers);
         let mut all: Vec<_> =
-            sessions.borrow().values().map(|it| peers.round_trip(it.node)).collect();
+            sessions.borrow().values().map(|it| peers.distance(it.node)).collect();
         all.sort_unstable();
         all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }

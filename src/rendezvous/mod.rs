@@ -214,7 +214,7 @@ pub fn assemble_in<'a>(
 ) -> BoxFuture<'a, Result<Node, Error>> {
     Box::pin(async move {
         let name = config.cluster.id.clone();
-        let place = MeetingPlace::open(folder, &name)?;
+        let place = MeetingPlace::open(folder, name.as_str())?;
         let config = fit(config, name, &place)?;
         meet::meet_on(&place, &config, (locks, starter), KEEP_STATE, PATIENCE).await
     })

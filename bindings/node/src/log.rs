@@ -9,9 +9,9 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 
-const DEFAULT: &str = "warn,openraft=error";
+const DEFAULT: &str = "warn,openraft=error,openraft::raft=off";
 /// What `info` means: the others tell much at that level that only their developers need.
-const INFO: &str = "info,openraft=error,chitchat=warn";
+const INFO: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
 
 /// Begins to write logs to standard error. A level that cannot be read is told there, and the default holds.
 pub(crate) fn begin() {

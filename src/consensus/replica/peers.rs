@@ -35,6 +35,8 @@ pub(crate) struct Traits {
 struct Way {
     samples: VecDeque<Duration>,
     round_trip: Duration,
+    /// The shortest one of the link, which no load changes.
+    distance: Duration,
     /// How many samples have found no link.
     missed: u32,
 }
@@ -76,7 +78,12 @@ impl Peers {
             way.missed < KEPT
         });
         for (node, shortest, smoothed) in links {
-            let fresh = Way { samples: VecDeque::new(), round_trip: Duration::ZERO, missed: 0 };
+            let fresh = Way {
+                samples: VecDeque::new(),
+                round_trip: Duration::ZERO,
+                distance: Duration::ZERO,
+                missed: 0,
+            };
             let way = ways.entry(node).or_insert(fresh);
             way.missed = 0;
             if way.samples.len() == WINDOW {
@@ -90,6 +97,7 @@ impl Peers {
                 _ => shortest,
             };
             way.round_trip = settled(way.round_trip, measured);
+            way.distance = settled(way.distance, shortest);
         }
     }
 
@@ -98,17 +106,19 @@ impl Peers {
         self.ways.lock().get(&node).map_or(Duration::ZERO, |way| way.round_trip)
     }
 
+    /// The same without any load.
+    pub(crate) fn distance(&self, node: NodeId) -> Duration {
+        self.ways.lock().get(&node).map_or(Duration::ZERO, |way| way.distance)
+    }
+
     /// Tells whether a node is known to be in another region.
     pub(crate) fn is_far(&self, node: NodeId) -> bool {
-        self.round_trip(node) > REGION
+        self.distance(node) > REGION
     }
 
     /// Tells whether a node is known to be in this region.
     pub(crate) fn is_close(&self, node: NodeId) -> bool {
-        self.ways
-            .lock()
-            .get(&node)
-            .is_some_and(|it| it.samples.len() > 1 && it.round_trip <= REGION)
+        self.ways.lock().get(&node).is_some_and(|it| it.samples.len() > 1 && it.distance <= REGION)
     }
 }
 
@@ -128,7 +138,7 @@ mod tests {
         assert_eq!(sample(WINDOW, 12), millis(10));
         assert_eq!(sample(WINDOW - 1, 80), millis(10));
         assert_eq!(sample(1, 80), millis(80));
-        assert!(peers.is_far(node));
+        assert!(peers.is_close(node), "a slow machine is not in another region");
         assert_eq!(sample(1, 10), millis(10));
         (0..KEPT).for_each(|_| peers.sample(Vec::new()));
         assert!(!peers.is_close(node));

@@ -59,6 +59,7 @@ fn measure(shared: &Survival, needed: &mut Instant) {
         *needed = Instant::now();
     }
     if now > before || now < before && needed.elapsed() > SHORTER_AFTER {
+        *needed = Instant::now();
         shared.state.round_trip.send_replace(furthest);
         let Timing { heartbeat, election_min, election_max, .. } = shared.timing();
         tracing::info!(round_trip = ?furthest, ?heartbeat, ?election_min, ?election_max, "the times follow the distance to the voters");

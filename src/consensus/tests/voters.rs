@@ -171,7 +171,7 @@ async fn a_dead_voter_is_replaced_by_a_spare() {
     })
     .await;
     let took = since.elapsed();
-    assert!(took > Duration::from_secs(9) && took < Duration::from_secs(12), "{took:?}");
+    assert!(took > Duration::from_secs(2) && took < Duration::from_secs(4), "{took:?}");
     fleet.until_voters(3).await;
     assert_eq!(write(&fleet.nodes[0], "f", "v").await, Ok(vec![Reply::Integer(1)]));
 }

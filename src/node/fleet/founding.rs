@@ -79,6 +79,13 @@ fn candidates(node: &Node, view: &View) -> Vec<Candidate> {
 
 /// Tells whether the seeds can have nothing more to say.
 fn are_settled(known: &Known, others: &[Candidate], is_fleet: bool) -> bool {
+    // Members may call on a seed that has just started. In a large start, one that has run for long will do.
+    let answering = known.contacts.values().filter(|it| matches!(it.found, Found::Node(_)));
+    let ages =
+        answering.filter(|it| matches!(it.origin, Origin::Seed(_))).map(|it| it.since.elapsed());
+    if ages.clone().any(|age| age < CALLERS_WAIT) && ages.clone().all(|age| age < SILENCE) {
+        return false;
+    }
     let is_settled = |found: &Found, since: Instant| match found {
         Found::Itself => true,
         Found::Node(id) => others.iter().any(|other| other.node == *id),

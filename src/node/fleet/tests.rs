@@ -328,3 +328,24 @@ async fn a_leader_and_one_voter_of_five_continue_when_told_to() {
     wait("they go on", || formations(&nodes).is_disjoint(&before)).await;
     one_cluster(&nodes).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_waiting_newcomer_founds_nothing_when_the_only_seed_returns() {
+    let mut world = World::new(&[1]);
+    let mut nodes = world.fleet(&[1, 2, 3]).await;
+    let seed = nodes.remove(0);
+    seed.leave().await;
+    world.kill(&seed).await;
+    let kept = formations(&nodes);
+    for machine in 4..8 {
+        nodes.push(world.start((machine, 0)).await);
+    }
+    stays("the newcomers wait", 8, || formations(&nodes[2..]).is_empty()).await;
+    world.set_round_trip(&[1], &[2, 3], 200);
+    nodes.push(world.start((1, 0)).await);
+    wait("all are in the cluster", || {
+        assert_eq!(formations(&nodes), kept);
+        nodes.iter().all(is_ready)
+    })
+    .await;
+}
