@@ -58,8 +58,8 @@ fn broken_relation_names_both_keys_and_both_values() {
             "node.zone of a\\n is not at most 255 bytes without control characters",
         ),
         (
-            "cluster = { bootstrap_expect = 0 }",
-            "cluster.bootstrap_expect of 0 is not a number from 1 to 128",
+            "cluster = { bootstrap_expect = 129 }",
+            "cluster.bootstrap_expect of 129 is not a number from 0 to 128",
         ),
         (
             "cluster = { bootstrap_expect = 3 }",
