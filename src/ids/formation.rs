@@ -108,7 +108,8 @@ impl FormationId {
     }
 
     /// Tells whether this one has all that `other` had acknowledged, which has ended.
-    pub(crate) fn succeeds(self, other: Self) -> bool {
+    #[must_use]
+    pub fn succeeds(self, other: Self) -> bool {
         self.follows(other) && self.branch() == other.branch()
     }
 

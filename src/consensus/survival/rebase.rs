@@ -82,6 +82,7 @@ impl Survival {
         let change = async || {
             self.stop_engine().await;
             self.gate.close();
+            self.state.stand.tell(|| Seen::Formation(self.links.formation()));
             self.log.rest_at(self.state.position().0).await.map_err(|e| fatal(&e))
         };
         self.replace(|_| !self.engines.timing().is_for_engine(&self.timing()), change).await?;
