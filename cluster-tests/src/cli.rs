@@ -195,7 +195,7 @@ async fn run(tool: Tool) -> Outcome<ExitCode> {
         Tool::Rounds(line) => unless_told_to_stop(rounds::run(&line)).await,
         Tool::Traffic(line) => run_traffic(&line).await,
         Tool::Mutants(line) => mutants::run(&line).map(|()| ExitCode::SUCCESS),
-        Tool::Sim(line) => sim::run_fleet(&line).await,
+        Tool::Sim(line) => sim::run_seeds(&line).await,
         Tool::Replay(_) | Tool::SimSeed(_) => {
             Err(Failure::new("a simulation runs where no runtime is"))
         }

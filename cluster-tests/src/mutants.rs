@@ -43,6 +43,9 @@ pub struct Line {
     /// How many seeds run at a time
     #[arg(long, default_value_t = 4)]
     jobs: usize,
+    /// The profile with which the copy is built
+    #[arg(long, default_value = "sim", value_parser = ["sim", "release"])]
+    profile: String,
     /// The top of the sources
     #[arg(long, default_value = concat!(env!("CARGO_MANIFEST_DIR"), "/.."))]
     sources: PathBuf,
@@ -64,6 +67,9 @@ struct Mutant {
     scenario: Option<String>,
     /// The full name of a test of the library that catches it, for a bug in what the simulator does not run.
     test: Option<String>,
+    /// Whether it takes the seeds of fleets.
+    #[serde(default)]
+    fleet: bool,
     edit: Vec<Edit>,
 }
 
@@ -100,7 +106,7 @@ pub fn run(line: &Line) -> Outcome {
         return Ok(());
     }
     let chosen = choose(&list, &line.only)?;
-    let program = build(&line.sources, &copy)?;
+    let program = build(&line.sources, &copy, &line.profile)?;
     let mut escaped = Vec::new();
     let mut table = String::from("| mutant | seeds | caught by |\n|---|---:|---|\n");
     for mutant in chosen {
@@ -206,19 +212,27 @@ fn put(path: &Path, bytes: &[u8]) -> Outcome {
 }
 
 /// Builds the copy, beside the sources' own programs, whose dependencies it shares.
-fn build(sources: &Path, copy: &Path) -> Outcome<PathBuf> {
+fn build(sources: &Path, copy: &Path, profile: &str) -> Outcome<PathBuf> {
     let target = std::path::absolute(sources.join("target"))?;
     let mut cargo = Command::new("cargo");
     cargo.current_dir(copy).env("CARGO_TARGET_DIR", &target);
     // The copy breaks rules of form on purpose.
-    cargo.args(["build", "--profile", "sim", "--package", "cluster-tests", "--config"]);
+    cargo.args([
+        "build",
+        "--profile",
+        profile,
+        "--workspace",
+        "--bin",
+        "cluster-tests",
+        "--config",
+    ]);
     cargo.arg("profile.sim.incremental=false").args(["--locked"]);
     if !cargo.status()?.success() {
         return Err(Failure::new("the copy with the mutants does not build"));
     }
     // Kept apart, since a build of the sources puts its own program there.
     let program = copy.join("cluster-tests-with-mutants");
-    std::fs::copy(target.join("sim/cluster-tests"), &program)?;
+    std::fs::copy(target.join(profile).join("cluster-tests"), &program)?;
     Ok(program)
 }
 
@@ -236,8 +250,8 @@ fn catch(program: &Path, mutant: &Mutant, line: &Line) -> Outcome<Option<(String
             return Ok(Some(("0".to_owned(), finding)));
         }
     }
-    let Some(caught) = hunt(program, &mutant.name, line)? else { return Ok(None) };
-    match try_seed(program, None, caught.seed, line.seconds)? {
+    let Some(caught) = hunt(program, mutant, line)? else { return Ok(None) };
+    match try_seed(program, None, caught.seed, line.seconds, mutant.fleet)? {
         Some(finding) => foreign(format!("seed {}", caught.seed), finding),
         None => Ok(Some((caught.seeds.to_string(), caught.finding))),
     }
@@ -265,7 +279,7 @@ fn catch_by_test(
 }
 
 /// Runs seeds until one fails; gives that one, and how many seeds there were up to it.
-fn hunt(program: &Path, mutant: &str, line: &Line) -> Outcome<Option<Caught>> {
+fn hunt(program: &Path, mutant: &Mutant, line: &Line) -> Outcome<Option<Caught>> {
     let (next, is_over) = (AtomicU64::new(0), AtomicBool::new(false));
     let search = || -> Outcome<Option<Caught>> {
         loop {
@@ -274,7 +288,8 @@ fn hunt(program: &Path, mutant: &str, line: &Line) -> Outcome<Option<Caught>> {
                 return Ok(None);
             }
             let seed = line.from + place;
-            if let Some(finding) = try_seed(program, Some(mutant), seed, line.seconds)? {
+            let awake = Some(mutant.name.as_str());
+            if let Some(finding) = try_seed(program, awake, seed, line.seconds, mutant.fleet)? {
                 is_over.store(true, Ordering::SeqCst);
                 return Ok(Some(Caught { seeds: place + 1, seed, finding }));
             }
@@ -323,9 +338,11 @@ fn try_seed(
     awake: Option<&str>,
     seed: u64,
     seconds: u64,
+    is_fleet: bool,
 ) -> Outcome<Option<String>> {
     let mut replay = copy_with(program, awake);
     replay.args(["sim", "--jobs", "1", "--from", &seed.to_string(), "--count", "1"]);
+    replay.args(is_fleet.then_some("--fleet"));
     let told = replay.args(["--seconds", &seconds.to_string()]).output()?;
     if told.status.success() {
         return Ok(None);
@@ -373,7 +390,15 @@ mod tests {
         let edit = Edit { file: "f".into(), find: "gone".into(), put: "x".into() };
         let (name, what, like) = ("m".to_owned(), String::new(), String::new());
         let list = List {
-            mutant: vec![Mutant { name, what, like, scenario: None, test: None, edit: vec![edit] }],
+            mutant: vec![Mutant {
+                name,
+                what,
+                like,
+                scenario: None,
+                test: None,
+                fleet: false,
+                edit: vec![edit],
+            }],
         };
         assert!(plant("f", "here".into(), &list).is_err());
         assert!(plant("f", "gone gone".into(), &list).is_err());

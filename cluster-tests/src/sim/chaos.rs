@@ -82,6 +82,15 @@ impl World {
         self.active.iter().any(spoils)
     }
 
+    /// The links that are cut now, or flap.
+    pub(super) fn cuts_now(&self) -> Vec<(usize, usize)> {
+        let cuts = self.active.iter().flat_map(|active| match &active.effect {
+            Effect::Cuts(cuts) | Effect::Flaps(cuts, _) => &cuts[..],
+            _ => &[],
+        });
+        cuts.copied().collect()
+    }
+
     /// How many faults are there.
     #[must_use]
     pub fn faults_now(&self) -> usize {
@@ -181,7 +190,7 @@ impl World {
         Some((named(numbers), Effect::Done))
     }
 
-    fn begin_leave(&mut self, number: usize, pause: Duration) {
+    pub(super) fn begin_leave(&mut self, number: usize, pause: Duration) {
         self.hosts[number].leave();
         self.record_process(number, Happening::Left);
         self.note(format!("n{number} leaves"));
@@ -230,9 +239,10 @@ impl World {
     }
 
     /// Brings the network in line with the faults that are there.
-    fn apply_network(&self) {
+    pub(super) fn apply_network(&self) {
         self.network.heal();
         self.network.reset_links();
+        self.set_distances();
         let address = |number: usize| self.hosts[number].address;
         for active in &self.active {
             match &active.effect {
@@ -328,6 +338,16 @@ impl World {
             | Kind::Bridge
             | Kind::OneWay
             | Kind::Flapping => self.cut(kind, targets),
+            Kind::Split => self.split(targets).and_then(|inside| self.cut(kind, &inside)),
+            Kind::ScaleUp
+            | Kind::ScaleDown
+            | Kind::Crash
+            | Kind::Reboot
+            | Kind::Vanish
+            | Kind::Replace => {
+                let met = self.scale(kind, targets, length);
+                (!met.is_empty()).then(|| (named(&met), Effect::Done))
+            }
             Kind::Loss
             | Kind::Delay
             | Kind::Duplication
@@ -364,20 +384,20 @@ impl World {
                 let is_free = !self.active.iter().any(rolls);
                 is_free.then(|| (named(&order), Effect::Rolling(order)))
             }
-            Kind::Join => {
-                let is_free = |number: &usize| {
-                    !self.seats[*number].is_wanted && !self.hosts[*number].is_alive()
-                };
-                let guest = (0..self.hosts.len()).find(is_free)?;
-                self.seats[guest].is_wanted = true;
-                self.seats[guest].start_at = Some(self.now);
-                if self.setup.is_durable {
-                    // What it kept from the last time is of a node that has left.
-                    self.wipe(guest);
-                }
-                Some((named(&[guest]), Effect::Guest(guest)))
-            }
+            Kind::Join => self.invite(),
         }
+    }
+
+    fn invite(&mut self) -> Option<(String, Effect)> {
+        let is_free = |it: &usize| !self.seats[*it].is_wanted && !self.hosts[*it].is_alive();
+        let guest = (0..self.hosts.len()).find(is_free)?;
+        self.seats[guest].is_wanted = true;
+        self.seats[guest].start_at = Some(self.now);
+        if self.setup.is_durable {
+            // What it kept from the last time is of a node that has left.
+            self.wipe(guest);
+        }
+        Some((named(&[guest]), Effect::Guest(guest)))
     }
 
     /// Leaves out a leader that may have a lease: that assumes a clock which goes on.

@@ -71,6 +71,20 @@ pub enum Kind {
     Freeze,
     /// The node is killed, and starts with its disk on another machine. Its lock stays behind.
     Relocate,
+    /// In a fleet: new machines start, as many as there are targets.
+    ScaleUp,
+    /// In a fleet: the processes of a machine leave as planned, and the machine is gone.
+    ScaleDown,
+    /// In a fleet: the process is killed, and another starts at its port.
+    Crash,
+    /// In a fleet: the machine loses all its processes, and boots again.
+    Reboot,
+    /// In a fleet: the machine loses all its processes, and never returns.
+    Vanish,
+    /// In a fleet: the same, and a new machine starts in its place.
+    Replace,
+    /// In a fleet: nothing between the machines of the targets and the others.
+    Split,
 }
 
 impl Kind {

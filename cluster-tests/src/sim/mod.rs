@@ -2,17 +2,18 @@
 //!
 //! Owns the command line of the simulator. The parts: `setup` is what a seed decides beforehand, `world` the machines and the
 //! true time, `chaos` the faults, `nemesis` the chance behind them, `clients` the load, `settle` the second phase, `run` one
-//! seed, `scenario` one with a name, `fleet` many of them. Invariant: the same seed gives the same datagrams at the same times, in every process.
+//! seed, `scenario` one with a name, `seeds` many of them, `autoscaler` machines that come and go.
+//! Invariant: the same seed gives the same datagrams at the same times, in every process.
 
 #![expect(
     clippy::wildcard_enum_match_arm,
     reason = "each part cares for the few faults, calls and replies that are its own"
 )]
 
+pub mod autoscaler;
 pub mod chaos;
 pub mod clients;
 pub mod fault;
-pub mod fleet;
 pub mod host;
 pub mod invariants;
 pub mod levels;
@@ -20,6 +21,7 @@ mod meeting;
 pub mod nemesis;
 pub mod run;
 pub mod scenario;
+pub mod seeds;
 pub mod settle;
 pub mod setup;
 mod told;
@@ -33,8 +35,8 @@ use std::time::Duration;
 use clap::Args;
 
 pub use self::fault::{Kind, Target};
-pub use self::fleet::{Line, run as run_fleet};
 use self::scenario::{Scenario, Step};
+pub use self::seeds::{Line, run as run_seeds};
 use self::setup::Setup;
 use crate::failure::Outcome;
 use crate::figures::note;
@@ -49,6 +51,9 @@ pub struct SeedLine {
     /// How many virtual seconds
     #[arg(long, default_value_t = 60)]
     seconds: u64,
+    /// A fleet under an autoscaler
+    #[arg(long, conflicts_with = "scenario")]
+    fleet: bool,
     /// The file of a scenario instead
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     scenario: Option<PathBuf>,
@@ -74,7 +79,8 @@ impl SeedLine {
             return Ok((scenario.setup(), scenario.steps));
         }
         let length = Duration::from_secs(self.seconds);
-        Ok((Setup::draw(self.seed.unwrap_or_default(), length), Vec::new()))
+        let setup = Setup::draw(self.seed.unwrap_or_default(), length);
+        Ok((if self.fleet { setup.into_fleet(None) } else { setup }, Vec::new()))
     }
 }
 

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use super::fault::{Kind, Target};
-use super::setup::weighted;
+use super::setup::{odds, weighted};
 use super::world::World;
 use crate::chance::Chance;
 
@@ -46,6 +46,9 @@ impl Nemesis {
         let target = weighted(&mut self.chance, &Target::DRAWN).unwrap_or(Target::One);
         let length = match kind {
             Kind::Rolling => millis(20_000),
+            Kind::Split if odds(&mut self.chance, 60) => {
+                self.chance.between(millis(8_000), millis(25_000))
+            }
             _ => {
                 let lengths = [(2, (20, 200)), (5, (200, 2_000)), (3, (2_000, 8_000))];
                 let (from, to) = weighted(&mut self.chance, &lengths).unwrap_or((200, 2_000));

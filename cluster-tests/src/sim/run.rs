@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use serde::{Deserialize, Serialize};
 
+use super::autoscaler::rest;
 use super::clients::ground::Ground;
 use super::fault::Kind;
 use super::nemesis::Nemesis;
@@ -49,6 +50,8 @@ pub struct Report {
     pub faults: BTreeMap<String, u64>,
     /// Faults that could not happen.
     pub skipped: BTreeMap<String, u64>,
+    /// What else happened in a fleet, and how often.
+    pub counts: BTreeMap<String, u64>,
     /// How many terms had a leader.
     pub elections: u64,
     /// How many votes, entries and applications the invariants were held to.
@@ -114,6 +117,7 @@ fn whole(setup: Setup, mut steps: Vec<Step>, is_verbose: bool) -> (Report, Vec<L
     }));
     let ground = Ground::new(recorder.clone(), &setup.workloads, KEYS);
     let length = Duration::from_millis(setup.length_ms);
+    steps.extend(setup.fleet.and_then(|plan| plan.first_cut()));
     let mut world = World::new(setup, ground, is_verbose);
     let mut nemesis = Nemesis::new(&world);
     world.run_until(length * FAULTS_SHARE / 100, |world| {
@@ -126,8 +130,12 @@ fn whole(setup: Setup, mut steps: Vec<Step>, is_verbose: bool) -> (Report, Vec<L
         false
     });
     world.heal_all();
-    settle::wait_for_rest(&mut world);
-    world.run_until(length, |_| false);
+    if world.setup.fleet.is_some() {
+        rest::wait_for_one_cluster(&mut world);
+    } else {
+        settle::wait_for_rest(&mut world);
+        world.run_until(length, |_| false);
+    }
     settle::end_load(&mut world);
     settle::last_words(&mut world);
     let state = settle::compare_states(&mut world);
@@ -155,7 +163,11 @@ fn find_threads(world: &mut World) {
 
 /// Has the history judged.
 fn judge(world: &mut World, lines: &[Line]) {
-    let verdict = check(lines, &rules(&world.setup));
+    let promised = world.setup.fleet.map(|_| world.promised(lines));
+    if let Some(promised) = &promised {
+        world.counts.insert("operations judged".to_owned(), promised.len() as u64);
+    }
+    let verdict = check(promised.as_deref().unwrap_or(lines), &rules(&world.setup));
     for finding in &verdict.findings {
         world.find(finding.to_string());
     }
@@ -194,6 +206,7 @@ fn of_world(world: &World, lines: &[Line]) -> Report {
         nodes: world.setup.nodes,
         faults: world.installed.clone(),
         skipped: world.skipped.clone(),
+        counts: world.counts.clone(),
         elections: world.elections() as u64,
         judged: world.judged(),
         datagrams: trace.sent,

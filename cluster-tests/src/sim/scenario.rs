@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::autoscaler::Plan;
 use super::fault::{Kind, Target};
 use super::levels::Upgrade;
 use super::setup::{Setup, Workload};
@@ -66,6 +67,8 @@ pub struct Scenario {
     pub rate: Option<u64>,
     /// Whether the first processes are old, and how they are replaced.
     pub upgrade: Option<Upgrade>,
+    /// The fleet, if the nodes are one.
+    pub fleet: Option<Plan>,
     /// What may go wrong by chance.
     pub faults: Option<Vec<Kind>>,
     /// What happens.
@@ -91,6 +94,9 @@ impl Scenario {
         if self.is_pair {
             setup = Setup { has_journals: self.has_journals, ..setup.into_pair() };
         }
+        if self.fleet.is_some() {
+            setup = setup.into_fleet(self.fleet);
+        }
         let Self { nodes, spares, is_durable, voters_target, snapshot_log_bytes, rate, .. } = self;
         setup.nodes = nodes.unwrap_or(setup.nodes);
         setup.spares = spares.unwrap_or(setup.spares);
@@ -105,7 +111,7 @@ impl Scenario {
         }
         // They would disturb what the seed once showed.
         (setup.has_jobs, setup.has_rushes, setup.upgrade) = (false, false, self.upgrade);
-        setup.faults.retain(|kind| Kind::ALL.contains(kind));
+        setup.faults.retain(|kind| Kind::ALL.contains(kind) || self.fleet.is_some());
         if let Some(faults) = &self.faults {
             setup.faults.clone_from(faults);
         }

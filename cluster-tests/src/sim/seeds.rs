@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::run::Report;
-use super::scenario;
+use super::scenario::{self, Scenario};
 use crate::failure::{Failure, Outcome};
 use crate::figures::{exit, figure, note};
 use crate::jepsen::nemesis::faketime;
@@ -45,6 +45,9 @@ pub struct Line {
     /// Run all scenarios instead, each once
     #[arg(long, conflicts_with_all = ["from", "count", "seeds"])]
     scenarios: bool,
+    /// Fleets under an autoscaler; with --scenarios, only their scenarios
+    #[arg(long)]
+    fleet: bool,
     /// How many virtual seconds each
     #[arg(long, default_value_t = 60)]
     seconds: u64,
@@ -74,16 +77,17 @@ fn range(text: &str) -> Result<std::ops::Range<u64>, String> {
 /// What is to be run.
 #[derive(Clone, Debug)]
 enum Job {
-    Seed { seed: u64, seconds: u64 },
+    Seed { seed: u64, seconds: u64, is_fleet: bool },
     Scenario(PathBuf),
 }
 
 impl Job {
     fn arguments(&self) -> Vec<OsString> {
         match self {
-            Self::Seed { seed, seconds } => {
+            Self::Seed { seed, seconds, is_fleet } => {
                 let (seed, seconds) = (seed.to_string(), seconds.to_string());
-                ["--seed", &seed, "--seconds", &seconds].map(OsString::from).into()
+                let words = ["--seed", &seed, "--seconds", &seconds].into_iter();
+                words.chain(is_fleet.then_some("--fleet")).map(OsString::from).collect()
             }
             Self::Scenario(file) => vec!["--scenario".into(), file.into()],
         }
@@ -116,6 +120,7 @@ struct Tally {
     nodes: BTreeMap<usize, u64>,
     faults: BTreeMap<String, u64>,
     skipped: BTreeMap<String, u64>,
+    counts: BTreeMap<String, u64>,
     slowest: Vec<(u64, u64)>,
 }
 
@@ -127,11 +132,12 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let count = line.from..line.from.saturating_add(line.count);
     let seeds = line.seeds.clone().unwrap_or(count);
     let mut total = seeds.end.saturating_sub(seeds.start);
-    let seconds = line.seconds;
+    let (seconds, is_fleet) = (line.seconds, line.fleet);
     let mut jobs: Box<dyn Iterator<Item = Job>> =
-        Box::new(seeds.map(move |seed| Job::Seed { seed, seconds }));
+        Box::new(seeds.map(move |seed| Job::Seed { seed, seconds, is_fleet }));
     if line.scenarios {
-        let files = scenario::files()?;
+        let mut files = scenario::files()?;
+        files.retain(|file| !is_fleet || Scenario::read(file).is_ok_and(|it| it.fleet.is_some()));
         total = files.len() as u64;
         jobs = Box::new(files.into_iter().map(Job::Scenario));
     }
@@ -246,6 +252,9 @@ impl Tally {
         for (kind, count) in &report.skipped {
             *self.skipped.entry(kind.clone()).or_default() += count;
         }
+        for (what, count) in &report.counts {
+            *self.counts.entry(what.clone()).or_default() += count;
+        }
         self.slowest.push((report.took_ms, report.seed));
         self.slowest.sort_unstable_by(|a, b| b.cmp(a));
         self.slowest.truncate(SLOWEST);
@@ -277,6 +286,9 @@ impl Tally {
         figure(format!("nodes at first (seeds): {}", nodes.join(", ")));
         figure(format!("faults: {}", list(&self.faults)));
         figure(format!("faults that could not be: {}", list(&self.skipped)));
+        if !self.counts.is_empty() {
+            figure(format!("in fleets: {}", list(&self.counts)));
+        }
         if line.twice {
             let (seeds, unequal) = (self.seeds, self.unequal.len());
             figure(format!("run twice: {seeds}, {unequal} of them not equal"));

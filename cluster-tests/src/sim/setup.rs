@@ -10,6 +10,7 @@ use quorate::Config;
 use quorate::transport::{Link, Secret};
 use serde::{Deserialize, Serialize};
 
+use super::autoscaler::Plan;
 use super::fault::Kind;
 use super::levels::Upgrade;
 use crate::chance::Chance;
@@ -143,6 +144,8 @@ pub struct Setup {
     pub clients: usize,
     /// How many operations a second all of them do.
     pub rate: u64,
+    /// The fleet, if the nodes are one. Then `nodes` and `spares` count processes.
+    pub fleet: Option<Plan>,
 }
 
 /// Tells yes in `percent` of a hundred cases.
@@ -210,6 +213,7 @@ impl Setup {
             upgrade: weighted(&mut root.branch(), &upgrades).flatten(),
             clients: 1 + load.below(3),
             rate: 30 + load.below(51) as u64,
+            fleet: None,
         };
         drawn.faults.extend(has_freezes.then_some(Kind::Freeze));
         // Only where a neighbour sees the old lock does it differ from a move.

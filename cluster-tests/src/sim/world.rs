@@ -13,6 +13,7 @@ use quorate::node::status::{Role, State};
 use quorate::storage::Survival;
 use quorate::transport::MemoryNetwork;
 
+use super::autoscaler::Fleet;
 use super::chaos::Active;
 use super::clients;
 use super::clients::ground::Ground;
@@ -74,7 +75,10 @@ pub struct World {
     /// How often each kind of fault was there, and how often it could not be.
     pub(super) installed: BTreeMap<String, u64>,
     pub(super) skipped: BTreeMap<String, u64>,
-    locks: Vec<MemoryHost>,
+    /// How often other things happened that a run should reach.
+    pub(super) counts: BTreeMap<String, u64>,
+    pub(super) fleet: Fleet,
+    pub(super) locks: Vec<MemoryHost>,
     pub(super) invariants: Invariants,
     /// The last things that happened.
     events: VecDeque<String>,
@@ -112,6 +116,8 @@ impl World {
             chance: root.branch(),
             installed: BTreeMap::new(),
             skipped: BTreeMap::new(),
+            counts: BTreeMap::new(),
+            fleet: Fleet::default(),
             locks,
             invariants: Invariants::new(Duration::from_millis(setup.times.session)),
             events: VecDeque::new(),
@@ -122,6 +128,11 @@ impl World {
         };
         world.prepare_meeting();
         world.set_clocks();
+        if world.setup.fleet.is_some() {
+            world.invariants.allow_splits();
+            world.found_fleet();
+            world.apply_network();
+        }
         world
     }
 
@@ -142,6 +153,7 @@ impl World {
         if self.is_at(CARE) {
             self.care();
             self.tend_faults();
+            self.watch_fleet();
         }
         if self.is_at(WATCH) {
             self.watch_leaders();
@@ -199,6 +211,10 @@ impl World {
             self.events.pop_front();
         }
         self.events.push_back(line);
+    }
+
+    pub(super) fn count(&mut self, what: &str) {
+        *self.counts.entry(what.to_owned()).or_default() += 1;
     }
 
     /// Notes something that must not be.
@@ -323,11 +339,14 @@ impl World {
     }
 
     fn start(&mut self, number: usize) {
-        let address = Setup::address(number, self.seats[number].moves);
-        self.hosts[number].address = address;
+        if self.setup.fleet.is_none() {
+            self.hosts[number].address = Setup::address(number, self.seats[number].moves);
+        }
+        let address = self.hosts[number].address;
         let seeds = self.hosts.iter().map(|host| host.address.to_string()).collect();
         let mut config = self.setup.config(number, address, seeds);
         self.choose_release(number, &mut config);
+        self.join_fleet(number, &mut config);
         if self.seats[number].home.is_some() {
             config.node.host = Some(format!("elsewhere-{number}"));
         }
@@ -361,6 +380,7 @@ impl World {
         self.seats[number].id = id;
         self.record_process(number, Happening::Started);
         clients::start(&self.hosts[number], &self.setup, &self.ground, &mut self.chance);
+        self.start_player(number);
     }
 
     fn watch_leaders(&mut self) {

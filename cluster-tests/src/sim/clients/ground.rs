@@ -106,6 +106,19 @@ impl Ground {
         Key { name: format!("{name}-{number}"), ..Key::default() }
     }
 
+    /// Puts fresh keys in the place of all that are in use.
+    pub fn renew_keys(&self) {
+        for (workload, keys) in &mut *locked(&self.0.keys) {
+            keys.fill_with(|| self.fresh_key(*workload));
+        }
+    }
+
+    /// Tells whether clients still draw this key.
+    #[must_use]
+    pub fn is_in_use(&self, name: &str) -> bool {
+        locked(&self.0.keys).values().flatten().any(|key| key.name == name)
+    }
+
     /// Sets the world's time.
     pub fn set_now(&self, now: Duration) {
         let now = u64::try_from(now.as_nanos()).unwrap_or(u64::MAX);

@@ -33,8 +33,9 @@ impl super::Rule for Rule {
         // Who went on in another formation took along all that it had.
         let is_heir = |of: FormationId| of == known.formation || of.follows(known.formation);
         let has = |voter: NodeId| {
-            let voter = facts.nodes.get(&voter);
-            voter.is_some_and(|v| is_heir(v.formation) && v.holds(*upto))
+            let had = facts.former.get(&(known.formation, voter)).filter(|_| facts.may_split);
+            let voter = facts.nodes.get(&voter).filter(|v| is_heir(v.formation));
+            voter.into_iter().chain(had).any(|v| v.holds(*upto))
         };
         if !known.quorums().any(|quorums| is_quorum(quorums, has)) {
             let voters: Vec<_> = known.quorums().collect();

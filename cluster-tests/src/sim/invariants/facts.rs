@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use quorate::consensus::witness::{Applied, Ballot, Installed, Logged, Mark, Opened, Seen};
 use quorate::ids::{FormationId, NodeId};
+use quorate::keyspace::Event;
 
 use super::super::view::{HostView, View};
 use super::eyes::Sighting;
@@ -50,6 +51,8 @@ pub(super) struct NodeFacts {
     pub(super) applied: Option<Mark>,
     /// Who votes from which index on.
     pub(super) voters: BTreeMap<u64, Quorums>,
+    /// The nodes that have a session in its state.
+    pub(super) sessions: BTreeSet<NodeId>,
 }
 
 impl NodeFacts {
@@ -66,6 +69,7 @@ impl NodeFacts {
             committed: None,
             applied: None,
             voters: BTreeMap::new(),
+            sessions: BTreeSet::new(),
         }
     }
 
@@ -120,7 +124,17 @@ impl NodeFacts {
         }
     }
 
+    fn apply(&mut self, applied: &Applied) {
+        self.applied = Some(applied.logged.mark);
+        match applied.deed.as_ref().map(|deed| &deed.event) {
+            Some(Event::Opened { node, .. }) => _ = self.sessions.insert(*node),
+            Some(Event::Expired { node, .. }) => _ = self.sessions.remove(node),
+            _ => {}
+        }
+    }
+
     fn install(&mut self, installed: &Installed) {
+        self.sessions = installed.sessions.iter().map(|kept| kept.node).collect();
         self.applied = installed.last;
         self.snapshot = self.snapshot.max_by_index(installed.last);
         self.committed = self.committed.max_by_index(installed.last);
@@ -138,6 +152,7 @@ impl NodeFacts {
             durable: upto.index,
             committed: Some(upto),
             applied: Some(upto),
+            sessions: std::mem::take(&mut self.sessions),
             ..Self::new(self.host)
         };
         self.voters.insert(upto.index, vec![BTreeSet::from([node])]);
@@ -167,7 +182,7 @@ impl NodeFacts {
             Seen::Committed(upto) => self.committed = Some(*upto),
             Seen::StartedOver(upto, vote) => self.start_over(node, *upto, *vote),
             Seen::Cleared => *self = Self { is_between: true, ..Self::new(self.host) },
-            Seen::Applied(applied) => self.applied = Some(applied.logged.mark),
+            Seen::Applied(applied) => self.apply(applied),
             Seen::Installed(installed) => self.install(installed),
             Seen::SnapshotBuilt(last) => self.snapshot = self.snapshot.max_by_index(*last),
             Seen::State(..) => {}
@@ -203,6 +218,10 @@ pub(super) struct Ledger {
     pub(super) committed: Option<Mark>,
     /// The last one that was committed under each leader: term and node.
     pub(super) by_leader: BTreeMap<(u64, NodeId), Mark>,
+    /// The earliest formation from which it descends without a branch or the loss of a write.
+    pub(super) history: FormationId,
+    /// The next epoch of its branch, and the index behind which that began.
+    pub(super) successor: Option<(FormationId, u64)>,
 }
 
 impl Ledger {
@@ -222,6 +241,10 @@ impl Ledger {
 pub(super) struct Facts {
     pub(super) nodes: BTreeMap<NodeId, NodeFacts>,
     pub(super) formations: BTreeMap<FormationId, Ledger>,
+    /// What nodes had when they left a formation.
+    pub(super) former: BTreeMap<(FormationId, NodeId), NodeFacts>,
+    /// Whether there may be several lineages and branches.
+    pub(super) may_split: bool,
     /// Which node a process is, by host and incarnation.
     processes: BTreeMap<(usize, u64), NodeId>,
     /// From when until when each node had no process that was to stay.
@@ -283,11 +306,27 @@ impl Facts {
         }
         let facts = self.nodes.entry(node).or_insert_with(|| NodeFacts::new(*host));
         facts.host = *host;
+        let before = facts.formation;
+        if matches!(seen, Seen::Cleared | Seen::StartedOver(..)) && facts.last().is_some() {
+            self.former.insert((before, node), facts.clone());
+        }
         facts.update(node, seen);
         if !facts.formation.is_some() || facts.is_between {
             return;
         }
-        let ledger = self.formations.entry(facts.formation).or_default();
+        let own = facts.formation;
+        if !self.formations.contains_key(&own) {
+            let (mut history, end) = (own, facts.last().map_or(0, |last| last.index));
+            if let Some(parent) = self.formations.get_mut(&before).filter(|_| own.succeeds(before))
+            {
+                parent.successor = Some((own, end));
+                if parent.committed.is_none_or(|committed| committed.index <= end) {
+                    history = parent.history;
+                }
+            }
+            self.formations.insert(own, Ledger { history, ..Ledger::default() });
+        }
+        let ledger = self.formations.entry(own).or_default();
         match seen {
             Seen::Committed(upto) => ledger.commit(*upto, facts.vote),
             Seen::Applied(applied) => {

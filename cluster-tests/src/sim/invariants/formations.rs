@@ -1,9 +1,10 @@
 //! A cluster is one: all nodes are of one lineage, and of one epoch no two formations are begun.
 //!
 //! Source: ours, checklist F5 and the rule in `ids/formation.rs`. Holds where all machines are told of each other and no operator forms the
-//! cluster anew on two sides. Invariant: a formation counts from the first entry that is committed in it.
+//! cluster anew on two sides. In a fleet it holds for each branch.
+//! Invariant: a formation counts from the first entry that is committed in it.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use quorate::consensus::witness::Seen;
 use quorate::ids::{FormationId, NodeId};
@@ -12,9 +13,9 @@ use super::Found;
 use super::eyes::Sighting;
 use super::facts::Facts;
 
-/// The first formation of each epoch.
+/// The formations that count.
 #[derive(Debug, Default)]
-pub(super) struct Rule(BTreeMap<u64, FormationId>);
+pub(super) struct Rule(BTreeSet<FormationId>);
 
 impl super::Rule for Rule {
     fn name(&self) -> &'static str {
@@ -25,10 +26,15 @@ impl super::Rule for Rule {
         let Seen::Committed(_) = &sighting.seen else { return };
         let Some((known, _)) = facts.member(node) else { return };
         let own = known.formation;
-        let first = *self.0.entry(own.epoch).or_insert(own);
-        if first != own {
+        if !self.0.insert(own) {
+            return;
+        }
+        let is_rival = |other: &&FormationId| {
+            let is_of_branch = own.next(0).succeeds(**other);
+            **other != own && other.epoch == own.epoch && (is_of_branch || !facts.may_split)
+        };
+        if let Some(first) = self.0.iter().find(is_rival) {
             found.push(format!("formation {own} goes on beside {first}"));
-            self.0.insert(own.epoch, own);
         }
     }
 }

@@ -24,11 +24,14 @@ mod state_hash;
 mod state_machine;
 #[cfg(test)]
 mod story;
+mod succession;
 mod vote;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use quorate::ids::NodeId;
+use quorate::consensus::witness::Mark;
+use quorate::ids::{FormationId, NodeId};
 
 pub use self::eyes::Eyes;
 use self::eyes::Sighting;
@@ -56,6 +59,21 @@ impl std::fmt::Display for Finding {
         let Self { invariant, at, host, text } = self;
         write!(f, "{invariant}: host {host} at {:.3} s: {text}", at.as_secs_f64())
     }
+}
+
+/// Where a node stands that has a state.
+#[derive(Debug)]
+pub struct Standing<'a> {
+    /// Its formation.
+    pub formation: FormationId,
+    /// The earliest formation from which its own descends without a branch or the loss of a write.
+    pub history: FormationId,
+    /// The end of its log.
+    pub last: Option<Mark>,
+    /// The newest voters in its log; two sets while they change.
+    pub voters: &'a [BTreeSet<NodeId>],
+    /// The nodes that have a session in its state.
+    pub sessions: &'a BTreeSet<NodeId>,
 }
 
 /// What one invariant finds wrong.
@@ -107,10 +125,29 @@ impl Invariants {
                 Box::new(silence::Rule::new(session_timeout)),
                 Box::<clock::Rule>::default(),
                 Box::<formations::Rule>::default(),
+                Box::<succession::Rule>::default(),
             ],
             findings: 0,
             judged: 0,
         }
+    }
+
+    /// Allows several lineages and branches, as a fleet may have.
+    pub const fn allow_splits(&mut self) {
+        self.facts.may_split = true;
+    }
+
+    /// Tells where a node stands, if it has the state of a formation.
+    #[must_use]
+    pub fn standing(&self, node: NodeId) -> Option<Standing<'_>> {
+        let known = self.facts.nodes.get(&node).filter(|known| known.applied.is_some())?;
+        Some(Standing {
+            formation: known.formation,
+            history: self.facts.formations.get(&known.formation)?.history,
+            last: known.last(),
+            voters: known.quorums().next()?,
+            sessions: &known.sessions,
+        })
     }
 
     /// Where processes get their witnesses.

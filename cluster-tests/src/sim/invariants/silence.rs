@@ -61,7 +61,12 @@ impl Rule {
                 let silent = at.since(last.at);
                 let is_same = (last.term, last.leader) == (term, leader);
                 let is_gone = |then: &Duration| facts.may_be_gone(*owner, *then);
-                let is_excused = self.proposed.get(&mark).is_none_or(is_gone);
+                // A node that comes back from another cluster asks for the end of its old session.
+                let has_left = || {
+                    let own = facts.nodes.get(&node).map(|known| (known.formation, *owner));
+                    own.is_some_and(|own| facts.former.contains_key(&own))
+                };
+                let is_excused = self.proposed.get(&mark).is_none_or(is_gone) || has_left();
                 let is_early = is_same && silent < self.least && !is_excused;
                 is_early.then(|| {
                     format!("at {mark} {session} of {owner} ended {silent:?} after its leader had taken a batch of it")

@@ -24,6 +24,10 @@ impl super::Rule for Rule {
     }
 
     fn after(&mut self, facts: &Facts, node: NodeId, sighting: &Sighting, found: &mut Found) {
+        if matches!(sighting.seen, Seen::Cleared) && facts.may_split {
+            // It has yielded, and comes back only as one that is no member.
+            self.0.retain(|(_, voter), _| *voter != node);
+        }
         let (Seen::Voted(_) | Seen::Formation(_)) = &sighting.seen else { return };
         let Some((known, _)) = facts.member(node) else { return };
         let Some(vote) = known.vote else { return };

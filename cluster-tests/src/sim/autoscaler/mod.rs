@@ -1,0 +1,134 @@
+//! A fleet under an autoscaler: machines with equal settings come and go behind a DNS name that lags.
+//!
+//! Owns what a seed decides about a fleet. The parts: `machines` starts and ends machines, `players` writes what must survive, `watch`
+//! judges each founding and notes when the fleet was one cluster, `rest` judges the end. Invariant: a seed without `--fleet` draws
+//! nothing from here.
+
+mod machines;
+mod players;
+pub(super) mod rest;
+mod watch;
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use self::machines::{Dns, Machine};
+use self::players::Marks;
+use self::watch::Watch;
+use super::fault::{Kind, Target};
+use super::scenario::Step;
+use super::setup::{Setup, Times, Workload, odds, weighted};
+use crate::chance::Chance;
+
+/// The most processes of a fleet.
+const NODES_MAX: usize = 30;
+
+/// What is decided about a fleet beforehand.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Plan {
+    /// How many machines there are at first.
+    pub machines: usize,
+    /// How many more the autoscaler may start.
+    pub more: usize,
+    /// How many processes each machine has.
+    pub processes: usize,
+    /// How long the name takes to show that a machine came or went, in milliseconds.
+    pub lag_ms: u64,
+    /// Whether `lost_majority` is `continue`.
+    pub continues: bool,
+    /// Over how many regions the machines are spread, in turn.
+    pub regions: usize,
+    /// The round trip between two regions, in milliseconds.
+    pub round_trip_ms: u64,
+    /// For how long the first machine is cut off from the very start, in milliseconds.
+    pub first_cut_ms: u64,
+}
+
+/// What the world knows of its fleet. Empty in a run without one.
+#[derive(Debug, Default)]
+pub(super) struct Fleet {
+    machines: Vec<Machine>,
+    dns: Dns,
+    marks: Marks,
+    watch: Watch,
+}
+
+impl Plan {
+    fn draw(chance: &mut Chance) -> Self {
+        let processes = weighted(chance, &[(55, 1), (35, 2), (10, 3)]).unwrap_or(1);
+        let sizes = [(30, 4), (40, 6), (22, 9), (6, 16), (2, NODES_MAX)];
+        let most = (weighted(chance, &sizes).unwrap_or(6) / processes).max(2);
+        let machines = 1 + chance.below(most);
+        let (regions, round_trip_ms) =
+            weighted(chance, &[(70, (1, 0)), (8, (2, 20)), (12, (2, 80)), (10, (3, 200))])
+                .unwrap_or((1, 0));
+        Self {
+            machines,
+            more: most - machines,
+            processes,
+            lag_ms: chance.pick(&[0, 1_000, 1_000, 5_000, 10_000]).unwrap_or(0),
+            continues: odds(chance, 50),
+            regions,
+            round_trip_ms,
+            first_cut_ms: weighted(chance, &[(70, 0), (12, 3_000), (18, 16_000)]).unwrap_or(0),
+        }
+    }
+
+    /// The cut at the very start, if there is one.
+    pub(super) fn first_cut(&self) -> Option<Step> {
+        let length = Duration::from_millis(self.first_cut_ms).as_secs_f64();
+        let (fault, target) = (Kind::Split, Target::Machine(0));
+        (self.first_cut_ms > 0).then_some(Step { at: 0.0, length, fault, target })
+    }
+}
+
+impl Setup {
+    /// Makes it a fleet with the default times, by `plan` or by a plan that the seed draws.
+    #[must_use]
+    pub fn into_fleet(mut self, plan: Option<Plan>) -> Self {
+        let mut chance = Chance::new(Some(self.seed ^ 0x000f_1ee7));
+        let drawn = Plan::draw(&mut chance);
+        let mut plan = plan.unwrap_or(drawn);
+        (plan.processes, plan.regions) = (plan.processes.max(1), plan.regions.max(1));
+        (self.nodes, self.spares) = (plan.machines * plan.processes, plan.more * plan.processes);
+        (self.is_durable, self.is_one_machine, self.has_leader_lease) = (false, false, true);
+        (self.has_jobs, self.has_rushes, self.upgrade) = (false, false, None);
+        (self.voters_target, self.clients, self.rate, self.patience) = (3, 1, 15, 3_000);
+        self.times = Times {
+            heartbeat: 50,
+            election_min: 200,
+            election_max: 400,
+            session: 2_000,
+            replace_after: 10_000,
+        };
+        let other = chance.pick(&[Workload::Set, Workload::Hash, Workload::List]);
+        self.workloads = [Workload::Register].into_iter().chain(other).collect();
+        self.faults = vec![Kind::ScaleUp, Kind::ScaleDown];
+        if odds(&mut chance, 90) {
+            let often = [Kind::Crash, Kind::Reboot, Kind::Vanish, Kind::Replace, Kind::Split];
+            self.faults.extend(often.into_iter().filter(|_| odds(&mut chance, 60)));
+            let seldom = [Kind::Bridge, Kind::OneWay, Kind::Flapping, Kind::Pause];
+            self.faults.extend(seldom.into_iter().filter(|_| odds(&mut chance, 12)));
+        }
+        self.fault_every = chance.pick(&[1_500, 3_000, 6_000]).unwrap_or(3_000);
+        self.fleet = Some(plan);
+        self
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use super::*;
+
+    #[test]
+    fn fleets_have_one_to_thirty_nodes() {
+        let draw = |seed| Setup::draw(seed, Duration::from_secs(60)).into_fleet(None);
+        let sizes: BTreeSet<_> =
+            (0..2_000).map(draw).flat_map(|it| [it.nodes, it.machines()]).collect();
+        assert_eq!((sizes.first(), sizes.last()), (Some(&1), Some(&NODES_MAX)));
+    }
+}
