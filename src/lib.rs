@@ -57,6 +57,7 @@ pub mod storage;
 mod tidy;
 pub mod time;
 pub mod transport;
+pub mod tunnel;
 
 pub use self::node::{Config, Node};
 
@@ -75,4 +76,6 @@ mod manual {
     struct BoundState;
     #[doc = include_str!("../docs/messages.md")]
     struct Messages;
+    #[doc = include_str!("../docs/claims.md")]
+    struct Claims;
 }

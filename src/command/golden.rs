@@ -41,6 +41,10 @@ const COMMANDS: &[&str] = &[
     "@restore",
     "@set-field",
     "@settle",
+    "@take",
+    "@save",
+    "@vacate",
+    "@finish",
 ];
 
 fn agree() -> Action {
@@ -122,6 +126,18 @@ fn exchange() -> BoundCommand {
 fn publish() -> Command {
     let message = Message { is_sharded: true, channel: "c".into(), payload: "p".into() };
     Command::Publish(super::PublishCommand::Send(message))
+}
+
+fn claims() -> [(&'static str, Bytes); 4] {
+    use super::ClaimCommand::{Finish, Release, Save, Take};
+    let (name, state) = (|| Bytes::from("n"), || Bytes::from("s"));
+    let commands = [
+        ("@take", Take { name: name(), keep: std::time::Duration::from_millis(1500) }),
+        ("@save", Save { name: name(), epoch: 7, state: state() }),
+        ("@vacate", Release { name: name(), epoch: Some(7), state: Some(state()) }),
+        ("@finish", Finish { name: name(), epoch: 7 }),
+    ];
+    commands.map(|(line, command)| (line, codec::encode(&Command::Claim(command))))
 }
 
 fn ran() -> Command {
@@ -251,6 +267,7 @@ fn values() -> BTreeMap<&'static str, Bytes> {
 fn every_golden_line_holds() {
     let text = std::fs::read_to_string(path()).unwrap();
     let mut values = values();
+    values.extend(claims());
     let mut written = String::new();
     let mut seen = BTreeSet::new();
     let mut level = Level::V0_2;

@@ -89,6 +89,7 @@ fn made(command: &Command) -> (Option<&Bytes>, &[(Bytes, Bytes)]) {
         | Command::Bridge(_)
         | Command::Cluster(_)
         | Command::Publish(_)
+        | Command::Claim(_)
         | Command::Script(_) => None,
     };
     (one, &[])

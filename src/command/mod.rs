@@ -9,6 +9,7 @@ pub mod bits;
 pub mod blocking;
 pub mod bound;
 pub mod bridge;
+pub mod claim;
 pub mod cluster;
 pub mod counter;
 pub mod database;
@@ -57,6 +58,7 @@ use serde::{Deserialize, Serialize};
 use self::arguments::Arguments;
 pub use self::bits::BitCommand;
 pub use self::bound::BoundCommand;
+pub use self::claim::ClaimCommand;
 pub use self::cluster::ClusterCommand;
 pub use self::counter::CounterCommand;
 pub use self::database::DatabaseCommand;
@@ -117,6 +119,8 @@ pub enum Command {
     Cluster(ClusterCommand),
     /// Messages that follow the order of the log.
     Publish(PublishCommand),
+    /// One owner for a name.
+    Claim(ClaimCommand),
 }
 
 impl From<HashCommand> for Command {
@@ -205,7 +209,7 @@ impl Command {
             Self::Bits(command) => command.is_write(),
             Self::Sort(command) => command.is_write(),
             Self::Stream(command) => command.is_write(),
-            Self::Bridge(_) | Self::Cluster(_) | Self::Publish(_) => true,
+            Self::Bridge(_) | Self::Cluster(_) | Self::Publish(_) | Self::Claim(_) => true,
         }
     }
 
@@ -215,7 +219,7 @@ impl Command {
         match self {
             Self::Cluster(command) => command.level(),
             Self::Script(command) => command.level(),
-            Self::Publish(_) => Level::V0_3,
+            Self::Publish(_) | Self::Claim(_) => Level::V0_3,
             Self::String(_)
             | Self::Counter(_)
             | Self::Key(_)

@@ -13,6 +13,7 @@
 mod answers;
 mod asking;
 mod backup;
+mod claims;
 mod config;
 mod error;
 mod features;
@@ -59,6 +60,7 @@ use self::replica::settings::Followed;
 pub(crate) use self::replica::settings::{Conduct, Own, as_compared};
 use self::replica::shared::Replica;
 use self::replica::state::State;
+pub(crate) use self::replica::state::Vacancies;
 pub use self::replica::state::{SessionPeer, SessionPeers};
 pub use self::replica::store::Store;
 use self::replica::unreadable::Unreadable;

@@ -53,7 +53,7 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
             Class::Snapshot => serve_snapshot(&shared, inbound).await,
             Class::Forward => propose::serve(&shared, inbound).await,
             Class::Follow => relay::serve(&shared, inbound).await,
-            Class::Gossip | Class::Control | Class::Publish => Ok(()),
+            Class::Gossip | Class::Control | Class::Publish | Class::Tunnel => Ok(()),
         }
     };
     // What a stream carries belongs to the formation that it was opened in.

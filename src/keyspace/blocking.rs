@@ -9,12 +9,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::Owner;
 use super::access::Writer;
 use super::sorted::SortedSet;
 use super::unconfirmed::{Held, HeldMember, Unconfirmed};
-use super::value::List;
-use super::wait::Wait;
+use super::value::{List, Value};
+use super::wait::{Place, Wait};
+use super::{Keyspace, Owner};
 use crate::command::blocking::BlockingCommand;
 use crate::command::{Error, Reply};
 use crate::ids::WaitId;
@@ -206,4 +206,29 @@ fn members(taken: &[Reply], holders: Vec<BTreeSet<Owner>>) -> Arc<[HeldMember]> 
 /// What is in an array.
 fn items(reply: &Reply) -> Option<&[Reply]> {
     if let Reply::Array(items) = reply { Some(items) } else { None }
+}
+
+impl Keyspace {
+    /// Tells whether a key holds a sorted set.
+    fn is_sorted(&self, (database, key): &Place) -> bool {
+        self.live(*database, key).is_some_and(|record| matches!(record.value, Value::Sorted(_)))
+    }
+
+    /// Gives elements to waiting clients, list by list as they became ready, the first comer first.
+    pub(super) fn serve_waits(&mut self, served: &mut Vec<(WaitId, Reply)>) {
+        while let Some(place) = self.waits.next_ready() {
+            if self.is_replica() {
+                continue;
+            }
+            self.serve_readers(&place, served);
+            while let Some((id, wait)) = self.waits.first(&place, self.is_sorted(&place)) {
+                let wait = wait.clone();
+                let Some(reply) = self.writer(place.0).serve(&place.1, id, &wait) else {
+                    break;
+                };
+                self.waits.remove(id);
+                served.push((id, reply));
+            }
+        }
+    }
 }

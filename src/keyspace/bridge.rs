@@ -50,12 +50,13 @@ impl Keyspace {
         if !self.is_replica() || effects.is_bridged || !command.is_write() {
             return None;
         }
-        // The calls of a script are judged one by one. The others only end what a client had begun.
+        // The calls of a script are judged one by one. Claims are no keys. The others only end what a client had begun.
         let is_allowed = matches!(
             command,
             Command::Script(_)
                 | Command::Cluster(_)
                 | Command::Publish(_)
+                | Command::Claim(_)
                 | Command::Bound(BoundCommand::Release { .. })
                 | Command::List(ListCommand::EndWait { .. } | ListCommand::Settle { .. })
         );

@@ -26,15 +26,16 @@ enum Due {
 }
 
 impl Keyspace {
-    /// When the next key or field is due by the replicated clock, if any is.
+    /// When the next key, field or vacant name is due by the replicated clock, if any is.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Timestamp> {
+        let claims = self.claims.next_deadline();
         if self.is_replica() {
-            return None;
+            return claims;
         }
         let keys = self.databases.iter().flat_map(Database::first_due);
         let fields = self.databases.iter().flat_map(Database::first_due_fields);
-        keys.chain(fields).map(|(deadline, _)| self.clocks().due(*deadline)).min()
+        keys.chain(fields).map(|(deadline, _)| self.clocks().due(*deadline)).chain(claims).min()
     }
 
     /// How far Unix time is ahead of the replicated clock, once an entry has told it.
@@ -54,6 +55,7 @@ impl Keyspace {
 
     /// Removes what is due, the earliest first, at most [`EXPIRED_PER_ENTRY`] keys and fields.
     pub(super) fn remove_due(&mut self) {
+        self.remove_due_claims();
         let mut left = EXPIRED_PER_ENTRY;
         while left > 0
             && let Some(due) = self.next_due()

@@ -125,6 +125,7 @@ impl Reader<'_> {
             | Command::Bridge(_)
             | Command::Cluster(_)
             | Command::Publish(_)
+            | Command::Claim(_)
             | Command::Inspect(_)
             | Command::Counter(_)
             | Command::Expire(_)

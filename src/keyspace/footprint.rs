@@ -25,6 +25,7 @@ pub(super) const GROUP: u64 = 1024;
 pub(super) const CONSUMER: u64 = 256;
 pub(super) const PENDING: u64 = 96;
 pub(super) const STAKE: u64 = 512;
+pub(super) const CLAIM: u64 = 384;
 
 /// What `count` parts cost that have `bytes` together.
 pub(super) const fn parts(count: usize, each: u64, bytes: usize) -> u64 {
@@ -142,8 +143,9 @@ impl AllKeys {
 
 impl Keyspace {
     pub(super) fn footprint(&self) -> Footprint {
-        let stakes = Footprint { all: self.bound.footprint(), reserved: 0 };
-        self.databases.iter().map(|home| home.footprint).fold(stakes, Add::add)
+        let all = self.bound.footprint().saturating_add(self.claims.footprint());
+        let others = Footprint { all, reserved: 0 };
+        self.databases.iter().map(|home| home.footprint).fold(others, Add::add)
     }
 
     /// Shares all keys. Cost: O(shards).

@@ -30,6 +30,7 @@ impl Keyspace {
             unconfirmed: self.unconfirmed.clone(),
             scripts: self.scripts.clone(),
             messages: self.messages,
+            claims: Arc::clone(&self.claims),
             bridge: self.bridge.clone(),
             notifications: Notifications::default(),
             removed: Removed::default(),

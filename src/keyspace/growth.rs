@@ -80,7 +80,7 @@ impl<'a> Growth<'a> {
                 | BitCommand::Fields { key, .. }
                 | BitCommand::Combine { destination: key, .. },
             ) => Some((key, self.key(key))),
-            // The calls of a script, and the commands of a step of the bridge, are judged one by one.
+            // The calls of a script, and the commands of a step of the bridge, are judged one by one. Claims check themselves.
             Command::Script(_)
             | Command::Bridge(_)
             | Command::Key(_)
@@ -94,7 +94,8 @@ impl<'a> Growth<'a> {
             | Command::Bits(_)
             | Command::Sort(_)
             | Command::Cluster(_)
-            | Command::Publish(_) => None,
+            | Command::Publish(_)
+            | Command::Claim(_) => None,
         };
         needed.map_or_else(Footprint::default, |(key, bytes)| Footprint::of(key, bytes))
     }

@@ -16,6 +16,7 @@ mod bridge;
 mod census;
 mod changes;
 mod chunks;
+mod claims;
 mod cluster;
 #[cfg(test)]
 mod collection_tests;
@@ -97,6 +98,8 @@ use bytes::Bytes;
 use self::access::Writer;
 pub use self::answer::{Answer, ELEMENTS_MAX, too_many_elements};
 pub(crate) use self::changes::Change;
+pub use self::claims::Claims;
+pub(crate) use self::claims::FAILURES_MAX;
 pub(crate) use self::cluster::Shared;
 use self::deletions::Deletions;
 pub(crate) use self::footprint::{AllKeys, KeySize, is_reserved};
@@ -121,7 +124,7 @@ pub use self::snapshot::Snapshot;
 use self::stakes::Bound;
 pub use self::taken::{Left, Owner, Taken, TakenWhat};
 use self::unconfirmed::AllUnconfirmed;
-use self::value::{Record, Value};
+use self::value::Record;
 use self::wait::Waits;
 use crate::command::bridge::BridgeMark;
 use crate::command::entry::{Binding, DATABASES};
@@ -163,6 +166,7 @@ pub struct Keyspace {
     unconfirmed: AllUnconfirmed,
     scripts: ScriptStore,
     messages: MessageCount,
+    claims: Arc<Claims>,
     bridge: Option<BridgeMark>,
     /// What is told of the entry that is applied now. No part of the state.
     notifications: Notifications,
@@ -283,6 +287,7 @@ impl Keyspace {
             unconfirmed: AllUnconfirmed::new(),
             scripts: ScriptStore::default(),
             messages: MessageCount::default(),
+            claims: Arc::default(),
             bridge: None,
             notifications: Notifications::default(),
             removed: Removed::default(),
@@ -416,6 +421,7 @@ impl Keyspace {
         let ended = self.sessions.remove(&session)?;
         self.waits.remove_session(session);
         self.release_session(session, effects);
+        self.vacate_claims(session);
         self.give_back_session(session);
         self.serve_waits(&mut effects.served);
         Some(ended)
@@ -574,28 +580,5 @@ impl Keyspace {
             self.notifications.note(database, &Bytes::copy_from_slice(key), What::Expired);
         }
         Some(record)
-    }
-
-    /// Tells whether a key holds a sorted set.
-    fn is_sorted(&self, (database, key): &wait::Place) -> bool {
-        self.live(*database, key).is_some_and(|record| matches!(record.value, Value::Sorted(_)))
-    }
-
-    /// Gives elements to waiting clients, list by list as they became ready, the first comer first.
-    fn serve_waits(&mut self, served: &mut Vec<(WaitId, Reply)>) {
-        while let Some(place) = self.waits.next_ready() {
-            if self.is_replica() {
-                continue;
-            }
-            self.serve_readers(&place, served);
-            while let Some((id, wait)) = self.waits.first(&place, self.is_sorted(&place)) {
-                let wait = wait.clone();
-                let Some(reply) = self.writer(place.0).serve(&place.1, id, &wait) else {
-                    break;
-                };
-                self.waits.remove(id);
-                served.push((id, reply));
-            }
-        }
     }
 }

@@ -101,7 +101,11 @@ impl Keyspace {
     }
 
     /// Refuses growth beyond what `ceiling` makes of the limit.
-    fn check_growth(&self, needed: Footprint, ceiling: fn(u64) -> u64) -> Result<(), Error> {
+    pub(super) fn check_growth(
+        &self,
+        needed: Footprint,
+        ceiling: fn(u64) -> u64,
+    ) -> Result<(), Error> {
         let Some(limit) = self.state_max().filter(|_| needed.all > 0) else { return Ok(()) };
         let ceiling = match self.allowance {
             Allowance::Limit | Allowance::Admitted => ceiling(limit),

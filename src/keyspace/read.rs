@@ -133,7 +133,11 @@ impl Reader<'_> {
             Command::Bits(command) => self.bits(command),
             Command::Sort(command) => self.sort(command),
             Command::Stream(command) => self.stream(command),
-            Command::Bound(_) | Command::Bridge(_) | Command::Cluster(_) | Command::Publish(_) => {
+            Command::Bound(_)
+            | Command::Bridge(_)
+            | Command::Cluster(_)
+            | Command::Publish(_)
+            | Command::Claim(_) => {
                 unreachable!("a write does not reach the reader")
             }
         })

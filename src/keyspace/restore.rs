@@ -281,6 +281,8 @@ impl Restore {
             Item::Bridge(mark) => self.keyspace.bridge = Some(mark),
             Item::Script(body) => self.keyspace.scripts.keep(body),
             Item::Messages(count) => self.keyspace.messages = count,
+            Item::Epochs(epochs) => Arc::make_mut(&mut self.keyspace.claims).epochs = epochs,
+            Item::Claim(name, it) => Arc::make_mut(&mut self.keyspace.claims).restore(name, *it)?,
             Item::LoadedScript(body) => self.keyspace.scripts.load(body),
             Item::Part(part) => self.open = Open::Part { part, bytes: BytesMut::new() },
             Item::Session { id, node, placement, nonce, last } => {
@@ -350,6 +352,9 @@ impl Restore {
         let Keyspace { bound, unconfirmed, sessions, .. } = &self.keyspace;
         if bound.owners().keys().any(|owner| !sessions.contains_key(&owner.session)) {
             return Err("binds something to a session that is not open");
+        }
+        if self.keyspace.claims.sessions().any(|session| !sessions.contains_key(&session)) {
+            return Err("holds a claim of a session that is not open");
         }
         let holders = unconfirmed.values().flat_map(|taken| taken.held.holders());
         let mut all = unconfirmed.keys().map(|wait| wait.session).chain(holders);

@@ -12,13 +12,13 @@
 //!          or those of a stream are History Block* (Group (Consumer Pending*)*)*
 //!          Part Deletions Piece*   Part Waits Piece*   Confirms*
 //!          (Until? (Unconfirmed Member+ | UnconfirmedSorted HeldMember+))*
-//!          Script* LoadedScript* Messages? Bridge?
+//!          Script* LoadedScript* Messages? (Epochs Claim*)? Bridge?
 //!          (Session (Batch Reply*)* Served*)*
 //! last     End with the number of chunks and items before it and the digest of those chunks
 //! ```
 //!
-//! The number of the format is the feature level of the state. Format 2 lacks `Shared`, `LoadedScript` and `Messages`. Format 1 ends with `Served`, and all its
-//! deadlines are of the replicated clock; it is read as level 2.
+//! The number of the format is the feature level of the state. Format 2 lacks `Shared`, `LoadedScript`, `Messages`, `Epochs` and `Claim`.
+//! Format 1 ends with `Served`, and all its deadlines are of the replicated clock; it is read as level 2.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,6 +26,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::claims::{Claimed, Claims, Epochs};
 use super::deadline::Deadline;
 use super::deletions::Deletions;
 use super::entries::Stream;
@@ -137,6 +138,10 @@ pub(super) enum Item {
     LoadedScript(Bytes),
     /// How many messages the log has had, if any.
     Messages(MessageCount),
+    /// What makes the next epoch of a claim, once there was one.
+    Epochs(Epochs),
+    /// A name that has an owner or a saved state.
+    Claim(Bytes, Box<Claimed>),
 }
 
 /// How a collection is kept.
@@ -171,6 +176,7 @@ pub struct Snapshot {
     unconfirmed: AllUnconfirmed,
     pub(super) scripts: ScriptStore,
     messages: MessageCount,
+    claims: Arc<Claims>,
     bridge: Option<BridgeMark>,
     sessions: Sessions,
 }
@@ -195,6 +201,7 @@ impl Keyspace {
             unconfirmed: self.unconfirmed.clone(),
             scripts: self.scripts.clone(),
             messages: self.messages,
+            claims: Arc::clone(&self.claims),
             bridge: self.bridge.clone(),
             sessions: self.sessions.clone(),
         }
@@ -265,6 +272,10 @@ impl Snapshot {
             .chain(self.scripts.evaluated().cloned().map(Item::Script))
             .chain(self.scripts.loaded().cloned().map(Item::LoadedScript))
             .chain(Some(self.messages).filter(MessageCount::is_any).map(Item::Messages))
+            .chain(Some(self.claims.epochs).filter(|it| *it != Epochs::default()).map(Item::Epochs))
+            .chain(
+                self.claims.iter().map(|(name, it)| Item::Claim(name.clone(), it.clone().into())),
+            )
             .chain(self.bridge.clone().map(Item::Bridge))
             .chain(self.session_items())
     }
@@ -439,6 +450,7 @@ impl Item {
             Self::Field(field, value) | Self::Expiring { field, value, .. } => {
                 field.len().saturating_add(value.len())
             }
+            Self::Claim(name, claimed) => name.len().saturating_add(claimed.saved_bytes()),
             Self::Session { placement, .. } => placement.name.len(),
             Self::Reply(reply) | Self::Served { reply, .. } => reply.size(),
             Self::HeldMember { member, holders, .. } => {
@@ -460,6 +472,7 @@ impl Item {
             | Self::Bridge(_)
             | Self::Shared(_)
             | Self::Messages(_)
+            | Self::Epochs(_)
             | Self::History { .. }
             | Self::Pending { .. }
             | Self::End { .. } => 0,

@@ -32,6 +32,7 @@ impl Writer<'_> {
             Command::Stream(command) => self.stream(command),
             Command::Cluster(command) => self.keyspace.cluster(command),
             Command::Publish(command) => Ok(self.keyspace.publish(command)),
+            Command::Claim(command) => self.keyspace.claim(self.session, command),
             Command::Bridge(_) => Err(crate::command::Error::Syntax),
         })
     }

@@ -157,6 +157,8 @@ impl Node {
             notify: AtomicU16::new(config.node.notify_keyspace_events.bits()),
             is_notifying: Mutex::new(false),
             patterns: Patterns::new(&config.bind),
+            tunnels: crate::tunnel::Tunnels::new(transport.clone()),
+            held: super::held::Held::default(),
             config,
             transport,
             membership,
@@ -220,6 +222,8 @@ fn begin(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     let telling = tokio::spawn(events::run(node.clone(), node.consensus().notices()));
     let tasks = (accepting, living, telling, tokio::spawn(notify::run(node.clone())));
     tokio::spawn(lifecycle::watch_failures(node.clone(), tasks));
+    tokio::spawn(super::held::run(node.clone()));
+    tokio::spawn(super::tunnels::run(node.clone()));
     tokio::spawn(overview::answer(node.clone()));
     tokio::spawn(super::memory::watch(node.clone()));
 }
@@ -352,6 +356,7 @@ async fn accept(node: Node, mut incoming: Incoming) {
 async fn serve(node: Node, inbound: Inbound) {
     match inbound.purpose.class {
         Class::Gossip => gossip::serve(node, inbound).await,
+        Class::Tunnel => node.0.tunnels.serve(inbound).await,
         Class::Publish => node.0.pubsub.handle(inbound),
         Class::Control | Class::Append | Class::Snapshot | Class::Forward | Class::Follow => {
             node.0.consensus.serve(inbound).await;

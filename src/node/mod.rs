@@ -12,6 +12,9 @@ mod bound_tests;
 #[cfg(test)]
 mod causal_tests;
 #[cfg(test)]
+mod claim_tests;
+mod claims;
+#[cfg(test)]
 mod clock_tests;
 pub mod config;
 mod doors;
@@ -22,6 +25,7 @@ pub mod events;
 mod features;
 mod fleet;
 mod gossip;
+mod held;
 #[cfg(test)]
 mod jobs_tests;
 mod lifecycle;
@@ -44,6 +48,9 @@ mod succession;
 pub(crate) mod system;
 #[cfg(test)]
 mod tests;
+#[cfg(test)]
+mod tunnel_tests;
+mod tunnels;
 
 use std::sync::atomic::{AtomicU16, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -55,6 +62,7 @@ pub use self::assembly::Parts;
 pub(crate) use self::assembly::random;
 use self::bind::Patterns;
 pub use self::bound::Bound;
+pub use self::claims::{Claim, ClaimError, ClaimOwner, Vacant};
 pub use self::config::Config;
 pub use self::doors::Door;
 pub use self::error::{Error, StartError};
@@ -74,6 +82,7 @@ use crate::membership::Membership;
 use crate::pubsub::PubSub;
 use crate::time::Timestamp;
 use crate::transport::Transport;
+use crate::tunnel::Tunnels;
 
 /// A running node. Cheap to clone; all clones are the same node.
 #[derive(Clone, Debug)]
@@ -88,6 +97,8 @@ struct Inner {
     consensus: Consensus,
     pubsub: PubSub,
     fleet: Fleet,
+    tunnels: Tunnels,
+    held: held::Held,
     patterns: Patterns,
     /// The bits of [`Flags`].
     notify: AtomicU16,

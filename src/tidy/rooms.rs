@@ -23,6 +23,7 @@ const FLOORS: &[(&str, u8)] = &[
     ("scripts", 3),
     ("consensus", 4),
     ("pubsub", 4),
+    ("tunnel", 4),
     ("node", 5),
     ("bridge", 6),
     ("rendezvous", 7),

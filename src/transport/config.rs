@@ -185,6 +185,8 @@ impl FrameMax {
             Class::Forward => self.forward,
             Class::Publish => self.publish,
             Class::Follow => self.follow,
+            // Its frames have a fixed size, well below this.
+            Class::Tunnel => ByteSize::kib(32),
         }
     }
 }

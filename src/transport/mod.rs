@@ -391,6 +391,12 @@ impl Shared {
     ) -> Result<(FrameSender, FrameReceiver, Remote), Error> {
         let address = peer.address;
         let link = links::link(self, peer).await?;
+        // Such a node would take the stream for malformed, and close the whole link.
+        if opening.purpose.class == Class::Tunnel && link.version < TERMS_SINCE {
+            let name = &link.remote.name;
+            let reason = format!("{name} runs release 0.2.0, and byte streams need 0.3.0");
+            return Err(Error::Refused { address, reason });
+        }
         let waited = self.config.handshake_timeout;
         let opened = tokio::time::timeout(waited, link.connection.open_bi()).await;
         let Ok(opened) = opened else {

@@ -71,11 +71,13 @@ pub enum Class {
     Publish,
     /// Committed entries and snapshots for nodes outside the Raft group.
     Follow,
+    /// Byte streams of programs. Release 0.2.0 does not know them.
+    Tunnel,
 }
 
 impl Class {
     /// Every class, in the order of their numbers.
-    pub const ALL: [Self; 7] = [
+    pub const ALL: [Self; 8] = [
         Self::Gossip,
         Self::Control,
         Self::Append,
@@ -83,6 +85,7 @@ impl Class {
         Self::Forward,
         Self::Publish,
         Self::Follow,
+        Self::Tunnel,
     ];
 
     /// Gives the QUIC stream priority: of the data that waits here, the higher goes first.
@@ -92,7 +95,7 @@ impl Class {
             Self::Gossip => 8,
             Self::Forward => 5,
             Self::Follow => 3,
-            Self::Publish => 0,
+            Self::Publish | Self::Tunnel => 0,
             Self::Snapshot => -5,
         }
     }
@@ -108,6 +111,7 @@ impl fmt::Display for Class {
             Self::Forward => "forward",
             Self::Publish => "publish",
             Self::Follow => "follow",
+            Self::Tunnel => "tunnel",
         })
     }
 }

@@ -42,6 +42,14 @@ pub struct SessionPeer {
 /// All live sessions.
 pub type SessionPeers = BTreeMap<SessionId, SessionPeer>;
 
+/// How far the numbers of vacant names have come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Vacancies {
+    /// How many snapshots were installed. Each numbers its names anew.
+    pub(crate) state: u64,
+    pub(crate) last: u64,
+}
+
 #[derive(Debug, Default)]
 struct Position {
     applied: Option<LogId>,
@@ -58,6 +66,8 @@ struct Done {
     grown: Grown,
     published: Vec<Published>,
     offset: Option<UnixOffset>,
+    /// The number of the last vacant name, if the entry made one.
+    vacated: Option<u64>,
     /// Whether the level or the shared settings have changed.
     is_reconfigured: bool,
 }
@@ -86,6 +96,7 @@ pub(crate) struct State {
     /// The index of the last entry applied.
     applied: watch::Sender<u64>,
     sessions: watch::Sender<SessionPeers>,
+    pub(crate) vacancies: watch::Sender<Vacancies>,
     pub(crate) pending: Pending,
     pub(crate) notifications: Arc<Notifications>,
     pub(crate) readers: Readers,
@@ -118,6 +129,7 @@ impl State {
             position: Mutex::default(),
             applied: watch::Sender::new(0),
             sessions: watch::Sender::default(),
+            vacancies: watch::Sender::default(),
             next_rng_seed: AtomicU64::new(pending.node().as_u64()),
             pending,
             notifications: Arc::default(),
@@ -231,19 +243,20 @@ impl State {
         keyspace.set_flags(flags);
         let before = self.stand.is_taken().then(|| witness::before(keyspace, entry));
         let configured = (keyspace.level(), keyspace.shared());
+        let vacant = keyspace.claims().vacated();
         let outcome = keyspace.apply(id.index(), entry);
+        let vacated = Some(keyspace.claims().vacated()).filter(|last| *last != vacant);
         let is_reconfigured = configured != (keyspace.level(), keyspace.shared());
         let deed = before.map(|before| witness::deed(entry, &outcome, before, keyspace));
         let (removed, grown) = (keyspace.take_removed(), keyspace.take_grown());
         let (published, offset) = (keyspace.take_published(), keyspace.offset());
-        Done { flags, outcome, deed, removed, grown, published, offset, is_reconfigured }
+        Done { flags, outcome, deed, removed, grown, published, offset, vacated, is_reconfigured }
     }
 
     /// Tells all who wait for it what an entry did.
     fn tell(&self, id: LogId, done: Done) -> Option<Deed> {
-        let Done { flags, mut outcome, deed, removed, grown, published, offset, is_reconfigured } =
-            done;
-        if is_reconfigured {
+        let Done { flags, mut outcome, deed, removed, grown, published, offset, .. } = done;
+        if done.is_reconfigured {
             self.follow_keyspace();
         }
         self.time.note_offset(offset);
@@ -266,6 +279,9 @@ impl State {
         // After this node has learnt which of them is its own.
         if changes_sessions {
             self.publish_sessions();
+        }
+        if let Some(last) = done.vacated {
+            self.vacancies.send_modify(|vacancies| vacancies.last = last);
         }
         deed
     }
@@ -334,6 +350,7 @@ impl State {
         self.pending.settle_snapshot(index, &before, &self.keyspace.read());
         self.background.put(before);
         self.publish_sessions();
+        self.vacancies.send_modify(|vacancies| vacancies.state += 1);
         self.stand.tell(|| {
             let last = meta.last_log_id;
             witness::installed(last, &meta.last_membership, &self.keyspace.read())

@@ -5,6 +5,7 @@
 mod bound;
 mod bound_model;
 mod bridge;
+mod claims;
 mod cluster;
 mod deadlines;
 mod dump;

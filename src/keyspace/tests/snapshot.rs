@@ -335,6 +335,7 @@ fn the_golden_snapshot_holds() {
     let path = path.join("src/keyspace/tests/golden.txt");
     let mut raised = golden_state(&GOLDEN);
     super::cluster::agree(&mut raised, Settings::default());
+    super::claims::add_golden(&mut raised, SessionId(5), GOLDEN.len() as u64 + 1);
     let mut text = "# Golden bytes of a snapshot, one chunk a line. See snapshot.rs.\n".to_owned();
     for keyspace in [golden_state(&GOLDEN), raised] {
         let taken = chunks(&keyspace);

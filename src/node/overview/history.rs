@@ -52,6 +52,8 @@ pub enum Kind {
     Trouble,
     /// The cluster was formed anew.
     Formed,
+    /// Claims with a saved state went to another node.
+    Moved,
 }
 
 /// What one node remembers.

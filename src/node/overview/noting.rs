@@ -6,11 +6,17 @@
 use super::history::Kind;
 use crate::consensus::SessionPeers;
 use crate::ids::{FormationId, NodeId, SessionId};
+use crate::keyspace::FAILURES_MAX;
 use crate::node::lifecycle::Phase;
 use crate::node::{Event, Node};
 
 fn end_of(session: SessionId) -> String {
     format!("end {session}")
+}
+
+/// The name of a claim, short enough for a line.
+fn shown(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).chars().take(100).collect()
 }
 
 impl Node {
@@ -61,6 +67,28 @@ impl Node {
     /// Notes trouble that all nodes see, and that they call `about`.
     pub(in crate::node) fn note_trouble(&self, about: &str, text: String) {
         self.0.history.note(Kind::Trouble, about.to_owned(), text);
+    }
+
+    /// Notes that so many claims with a saved state came from the node with the id `former`.
+    pub(in crate::node) fn note_moved(&self, former: u64, count: usize, first: &[u8]) {
+        let (former, own) = (NodeId::from_random(former), self.0.id);
+        if former == own {
+            return;
+        }
+        let more = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+        let (from, to) = (self.name_of(former), self.name_of(own));
+        let text = format!("{}{more} moved from {from} to {to}", shown(first));
+        self.0.history.note(Kind::Moved, format!("moved {own} {text}"), text);
+    }
+
+    /// Notes that the saved state of a claim was dropped.
+    pub(in crate::node) fn note_given_up(&self, name: &[u8]) {
+        let name = shown(name);
+        let text = format!(
+            "the saved state of {name} is given up: {FAILURES_MAX} owners in a row ended soon after they got it"
+        );
+        tracing::warn!("{text}");
+        self.note_trouble(&format!("given up {name}"), text);
     }
 
     /// Notes that a process of this host has ended without leaving.

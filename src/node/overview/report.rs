@@ -111,7 +111,7 @@ impl Node {
     }
 
     /// What this node has seen, and what it has decided while it led.
-    pub(super) fn own_history(&self) -> Vec<Happening> {
+    pub(in crate::node) fn own_history(&self) -> Vec<Happening> {
         let decided = self.0.consensus.decisions().into_iter().map(|decision| Happening {
             at_ms: decision.at.as_millis(),
             kind: Kind::Votes,

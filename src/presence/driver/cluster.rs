@@ -73,6 +73,27 @@ impl ClusterDriver {
         Self { node, patience, cache: Arc::default(), order: Arc::default() }
     }
 
+    /// Removes a room if its row names this process, and tells whether it did. A former owner of a room cannot remove its
+    /// successor's row with this.
+    ///
+    /// # Errors
+    /// As [`Driver::remove`].
+    pub async fn remove_of(&self, room_id: &str, process_id: &str) -> Result<bool, Error> {
+        let patience = &mut self.begin();
+        let turn = self.order.begin(room_id);
+        patience.watch(turn.is_first()).await;
+        for _ in 0..TRIES {
+            let row = self.row(patience, room_id).await?;
+            let Some(row) = row.filter(|row| row.text("processId") == Some(process_id)) else {
+                return Ok(false);
+            };
+            if self.remove_all(patience, &[row]).await? > 0 {
+                return Ok(true);
+            }
+        }
+        Err(Error::Contended { room_id: room_id.to_owned(), tries: TRIES })
+    }
+
     /// The time of one call, with all its steps.
     fn begin(&self) -> Patience {
         Patience::new(self.patience)

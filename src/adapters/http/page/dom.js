@@ -67,6 +67,7 @@ SHAPES.died = SHAPES.gone = SHAPES.bad;
 SHAPES.trouble = SHAPES.warn;
 SHAPES.votes = SHAPES.follower;
 SHAPES.formed = SHAPES.joined;
+SHAPES.moved = SHAPES.votes;
 
 /** The shape of a state. The words beside it say the same. */
 export function icon(name) {

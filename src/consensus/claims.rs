@@ -1,0 +1,26 @@
+//! The claims in this node's state, as the node looks at them.
+//!
+//! Owns nothing: `keyspace/claims.rs` has them, and `node/claims.rs` the calls. Invariant: a look sees claims and sessions of one instant.
+
+use std::collections::BTreeMap;
+
+use tokio::sync::watch;
+
+use super::{Consensus, Vacancies};
+use crate::ids::SessionId;
+use crate::keyspace::{Claims, Session};
+
+impl Consensus {
+    /// Looks at the claims and the sessions, as far as this node has applied the log.
+    pub(crate) fn with_claims<R>(
+        &self,
+        look: impl FnOnce(&Claims, &BTreeMap<SessionId, Session>) -> R,
+    ) -> R {
+        self.shared.state.with(|keyspace| look(keyspace.claims(), keyspace.sessions()))
+    }
+
+    /// Changes when a name becomes vacant.
+    pub(crate) fn vacancies(&self) -> watch::Receiver<Vacancies> {
+        self.shared.state.vacancies.subscribe()
+    }
+}

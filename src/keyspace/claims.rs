@@ -1,0 +1,307 @@
+//! Claims: which session owns a name, under which epoch, and what was saved for it.
+//!
+//! Owns what the commands of `command/claim.rs` do, and how epochs are made. Claims are no keys: no Redis command sees them.
+//! Invariants: a name has at most one owner; only that owner changes its state; each epoch is above all before it.
+//!
+//! An epoch is a time in microseconds, so it also grows where the log does not go on: over a recovery that loses entries, and when
+//! nodes join another cluster. `docs/claims.md` states what that assumes.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::Keyspace;
+use super::footprint::{CLAIM, Footprint, parts};
+use crate::command::{ClaimCommand, Error, Reply};
+use crate::ids::{NodeId, SessionId};
+use crate::time::Timestamp;
+
+/// A state is given up when so many owners in a row have failed with it.
+pub(crate) const FAILURES_MAX: u8 = 5;
+/// An owner has failed if its session ends within this time, and it has not saved.
+const PROBATION: Duration = Duration::from_secs(60);
+/// Keeps epochs exact in JavaScript until the year 2255.
+const EPOCHS_PER_MILLISECOND: u64 = 1000;
+/// The most vacant names that one entry removes.
+const EXPIRED_PER_ENTRY: usize = 1000;
+
+/// What makes the next epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Epochs {
+    last: u64,
+    /// The most milliseconds by which Unix time was ever ahead of the replicated clock. So epochs keep up with Unix time, and go on
+    /// with the replicated clock when a wall clock is set back.
+    ahead: u64,
+}
+
+impl Epochs {
+    fn next(&mut self, (steady, unix): (Timestamp, Timestamp)) -> u64 {
+        self.ahead = self.ahead.max(unix.as_millis().saturating_sub(steady.as_millis()));
+        let millis = steady.as_millis().saturating_add(self.ahead);
+        self.last = millis.saturating_mul(EPOCHS_PER_MILLISECOND).max(self.last.saturating_add(1));
+        self.last
+    }
+}
+
+/// Whether a name has an owner.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum Tenure {
+    Owned { session: SessionId, since: Timestamp },
+    Vacant { until: Timestamp },
+}
+
+/// What is known of one name.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Claimed {
+    epoch: u64,
+    /// The node of its owner, or of the last one.
+    node: NodeId,
+    tenure: Tenure,
+    keep: Duration,
+    /// How many owners have taken it since it was last saved or released.
+    attempts: u8,
+    saved: Option<Bytes>,
+}
+
+impl Claimed {
+    pub(super) fn saved_bytes(&self) -> usize {
+        self.saved.as_ref().map_or(0, Bytes::len)
+    }
+
+    fn footprint(&self, name: &[u8]) -> u64 {
+        parts(1, CLAIM, name.len().saturating_add(self.saved_bytes()))
+    }
+
+    const fn session(&self) -> Option<SessionId> {
+        if let Tenure::Owned { session, .. } = self.tenure { Some(session) } else { None }
+    }
+}
+
+/// All claims.
+#[derive(Clone, Debug, Default)]
+pub struct Claims {
+    pub(super) epochs: Epochs,
+    /// Each with the number of its place in `vacant`.
+    names: BTreeMap<Bytes, (Claimed, u64)>,
+    owned: BTreeSet<(SessionId, Bytes)>,
+    due: BTreeSet<(Timestamp, Bytes)>,
+    /// Vacant names in the order in which this node saw them become so. The numbers are no part of the state.
+    vacant: BTreeMap<u64, Bytes>,
+    vacated: u64,
+    bytes: u64,
+}
+
+impl Claims {
+    /// The session that owns a name, and its epoch.
+    #[must_use]
+    pub fn owner(&self, name: &[u8]) -> Option<(SessionId, u64)> {
+        let claimed = self.get(name)?;
+        Some((claimed.session()?, claimed.epoch))
+    }
+
+    /// What was saved last for a name.
+    pub(crate) fn saved(&self, name: &[u8]) -> Option<Bytes> {
+        self.get(name)?.saved.clone()
+    }
+
+    /// The names that a session owns.
+    pub(crate) fn of(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
+        let from = self.owned.range((session, Bytes::new())..);
+        from.take_while(move |(owner, _)| *owner == session).map(|(_, name)| name)
+    }
+
+    /// The number of the last vacancy.
+    pub(crate) const fn vacated(&self) -> u64 {
+        self.vacated
+    }
+
+    /// The names that are vacant still, with their numbers, from behind the number `after`.
+    pub(crate) fn vacant(&self, after: u64) -> impl Iterator<Item = (u64, &Bytes)> {
+        self.vacant.range(after.saturating_add(1)..).map(|(number, name)| (*number, name))
+    }
+
+    pub(super) const fn footprint(&self) -> u64 {
+        self.bytes
+    }
+
+    pub(super) fn next_deadline(&self) -> Option<Timestamp> {
+        self.due.first().map(|(until, _)| *until)
+    }
+
+    pub(super) fn sessions(&self) -> impl Iterator<Item = SessionId> {
+        self.owned.iter().map(|(session, _)| *session)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Bytes, &Claimed)> {
+        self.names.iter().map(|(name, (claimed, _))| (name, claimed))
+    }
+
+    fn get(&self, name: &[u8]) -> Option<&Claimed> {
+        self.names.get(name).map(|(claimed, _)| claimed)
+    }
+
+    /// Takes a claim of a snapshot.
+    pub(super) fn restore(&mut self, name: Bytes, claimed: Claimed) -> Result<(), &'static str> {
+        let is_empty = claimed.session().is_none() && claimed.saved.is_none();
+        if is_empty || claimed.epoch > self.epochs.last || self.names.contains_key(&name) {
+            return Err("holds a claim that cannot be");
+        }
+        self.insert(name, claimed);
+        Ok(())
+    }
+
+    /// Adds a name that is not there. A vacant one without a state is not kept.
+    fn insert(&mut self, name: Bytes, claimed: Claimed) {
+        match claimed.tenure {
+            Tenure::Owned { session, .. } => {
+                self.owned.insert((session, name.clone()));
+            }
+            Tenure::Vacant { .. } if claimed.saved.is_none() => return,
+            Tenure::Vacant { until } => {
+                self.vacated = self.vacated.saturating_add(1);
+                self.vacant.insert(self.vacated, name.clone());
+                self.due.insert((until, name.clone()));
+            }
+        }
+        self.bytes = self.bytes.saturating_add(claimed.footprint(&name));
+        self.names.insert(name, (claimed, self.vacated));
+    }
+
+    fn remove(&mut self, name: &[u8]) -> Option<(Bytes, Claimed)> {
+        let (name, (claimed, number)) = self.names.remove_entry(name)?;
+        match claimed.tenure {
+            Tenure::Owned { session, .. } => self.owned.remove(&(session, name.clone())),
+            Tenure::Vacant { until } => {
+                self.vacant.remove(&number);
+                self.due.remove(&(until, name.clone()))
+            }
+        };
+        self.bytes = self.bytes.saturating_sub(claimed.footprint(&name));
+        Some((name, claimed))
+    }
+
+    fn change(&mut self, name: &[u8], change: impl FnOnce(&mut Claimed)) {
+        if let Some((name, mut claimed)) = self.remove(name) {
+            change(&mut claimed);
+            self.insert(name, claimed);
+        }
+    }
+}
+
+impl Keyspace {
+    /// The claims.
+    #[must_use]
+    pub fn claims(&self) -> &Claims {
+        &self.claims
+    }
+
+    pub(super) fn claim(
+        &mut self,
+        session: Option<SessionId>,
+        command: &ClaimCommand,
+    ) -> Result<Reply, Error> {
+        let owner = session.and_then(|id| Some((id, self.sessions.get(&id)?.node)));
+        let (session, node) = owner.ok_or(Error::text("ERR only a node can have claims"))?;
+        let (name, epoch, state) = match command {
+            ClaimCommand::Take { name, keep } => return self.take_name(session, node, name, *keep),
+            ClaimCommand::Save { name, epoch, state } => (name, Some(*epoch), Some(state)),
+            ClaimCommand::Release { name, epoch, state } => (name, *epoch, state.as_ref()),
+            ClaimCommand::Finish { name, epoch } => (name, Some(*epoch), None),
+        };
+        let is_owner = |(owner, held)| owner == session && epoch.is_none_or(|it| it == held);
+        if !self.claims.owner(name).is_some_and(is_owner) {
+            return Ok(Reply::Integer(0));
+        }
+        if let Some(state) = state {
+            self.check_saved(name, state)?;
+        }
+        let (now, claims) = (self.now, Arc::make_mut(&mut self.claims));
+        claims.change(name, |claimed| {
+            claimed.attempts = 0;
+            if let Some(state) = state {
+                // A copy, so that it does not keep the buffer of its whole entry.
+                claimed.saved = Some(Bytes::copy_from_slice(state));
+            }
+            if matches!(command, ClaimCommand::Finish { .. }) {
+                claimed.saved = None;
+            }
+            if !matches!(command, ClaimCommand::Save { .. }) {
+                claimed.tenure = Tenure::Vacant { until: now.saturating_add(claimed.keep) };
+            }
+        });
+        Ok(Reply::Integer(1))
+    }
+
+    fn check_saved(&self, name: &[u8], state: &[u8]) -> Result<(), Error> {
+        let (size, limit) = (state.len() as u64, self.limits.value_max);
+        if size > limit {
+            return Err(Error::TooLong { size, limit });
+        }
+        let before = self.claims.get(name).map_or(0, Claimed::saved_bytes) as u64;
+        self.check_growth(Footprint { all: size.saturating_sub(before), reserved: 0 }, |it| it)
+    }
+
+    fn take_name(
+        &mut self,
+        session: SessionId,
+        node: NodeId,
+        name: &[u8],
+        keep: Duration,
+    ) -> Result<Reply, Error> {
+        match self.claims.get(name) {
+            Some(claimed) if claimed.session().is_some() => return Ok(Reply::Nil),
+            Some(_) => {}
+            None => {
+                let needed = Footprint { all: parts(1, CLAIM, name.len()), reserved: 0 };
+                self.check_growth(needed, |limit| limit)?;
+            }
+        }
+        let (now, clocks) = (self.now, self.clocks().both());
+        let claims = Arc::make_mut(&mut self.claims);
+        let before = claims.remove(name).map(|(_, claimed)| claimed);
+        let before =
+            before.filter(|it| matches!(it.tenure, Tenure::Vacant { until } if until > now));
+        let former = before.as_ref().map(|it| Reply::Integer(it.node.as_u64().cast_signed()));
+        let is_given_up = before.as_ref().is_some_and(|it| it.attempts >= FAILURES_MAX);
+        let before = before.filter(|_| !is_given_up);
+        let (attempts, saved) = before.map_or((0, None), |it| (it.attempts + 1, it.saved));
+        let epoch = claims.epochs.next(clocks);
+        let reply = vec![
+            Reply::Integer(epoch.cast_signed()),
+            saved.clone().map_or(Reply::Nil, Reply::Bulk),
+            Reply::Integer(is_given_up.into()),
+            former.unwrap_or(Reply::Nil),
+        ];
+        let tenure = Tenure::Owned { session, since: now };
+        let claimed = Claimed { epoch, node, tenure, keep, attempts, saved };
+        claims.insert(Bytes::copy_from_slice(name), claimed);
+        Ok(Reply::Array(reply))
+    }
+
+    /// Frees the names of a session that has ended.
+    pub(super) fn vacate_claims(&mut self, session: SessionId) {
+        let (names, now): (Vec<_>, _) = (self.claims.of(session).cloned().collect(), self.now);
+        for name in names {
+            Arc::make_mut(&mut self.claims).change(&name, |claimed| {
+                if let Tenure::Owned { since, .. } = claimed.tenure
+                    && since.saturating_add(PROBATION) <= now
+                {
+                    claimed.attempts = 0;
+                }
+                claimed.tenure = Tenure::Vacant { until: now.saturating_add(claimed.keep) };
+            });
+        }
+    }
+
+    /// Removes vacant names whose time has passed.
+    pub(super) fn remove_due_claims(&mut self) {
+        for _ in 0..EXPIRED_PER_ENTRY {
+            let due = self.claims.due.first().filter(|(until, _)| *until <= self.now);
+            let Some((_, name)) = due.cloned() else { return };
+            Arc::make_mut(&mut self.claims).remove(&name);
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Claims in the state: owners, epochs, saved states, expiry and size.
+//!
+//! Owns the rules that need no cluster. Invariant: behind each entry, a restored snapshot equals the state.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::snapshot::{chunks, restore};
+use crate::command::settings::{Setting, Settings};
+use crate::command::{Action, ClaimCommand, Command, Entry, Operation, Reply, Request};
+use crate::ids::{NodeId, Placement, SessionId};
+use crate::keyspace::{Event, FAILURES_MAX, Keyspace, Limits};
+use crate::time::{Timestamp, UnixOffset};
+
+const KEEP: Duration = Duration::from_secs(100);
+const DONE: Reply = Reply::Integer(1);
+const LOST: Reply = Reply::Integer(0);
+
+fn batch(session: SessionId, serial: u64, command: Command) -> Action {
+    let requests = [Request::One(Operation::new(0, command))].into();
+    Action::Batch { session, serial, acknowledged: serial - 1, requests }
+}
+
+fn take(name: &'static str) -> ClaimCommand {
+    ClaimCommand::Take { name: name.into(), keep: KEEP }
+}
+
+fn save(epoch: u64, state: impl Into<Bytes>) -> ClaimCommand {
+    ClaimCommand::Save { name: "n".into(), epoch, state: state.into() }
+}
+
+/// Gives the golden state an owned name and a vacant one.
+pub(super) fn add_golden(keyspace: &mut Keyspace, session: SessionId, serial: u64) {
+    let release = ClaimCommand::Release { name: "v".into(), epoch: None, state: Some("s".into()) };
+    for (serial, command) in (serial..).zip([take("o"), take("v"), release]) {
+        let action = batch(session, serial, Command::Claim(command));
+        keyspace.apply(100 + serial, &Entry { at: keyspace.now(), action });
+    }
+}
+
+struct Log {
+    keyspace: Keyspace,
+    index: u64,
+    now: Timestamp,
+}
+
+impl Log {
+    fn new() -> Self {
+        let now = Timestamp::from_millis(1_800_000_000_000);
+        Self { keyspace: Keyspace::new(Limits::default()), index: 0, now }
+    }
+
+    fn apply(&mut self, action: Action) -> Event {
+        self.index += 1;
+        let event = self.keyspace.apply(self.index, &Entry { at: self.now, action }).event;
+        let copy = restore(&chunks(&self.keyspace)).unwrap();
+        assert_eq!((chunks(&copy), copy.usage()), (chunks(&self.keyspace), self.keyspace.usage()));
+        assert_eq!(copy.next_deadline(), self.keyspace.next_deadline());
+        event
+    }
+
+    fn pass(&mut self, time: Duration) {
+        self.now = self.now.saturating_add(time);
+        self.apply(Action::Tick);
+    }
+
+    fn open(&mut self) -> SessionId {
+        let placement = Placement::new("a", "127.0.0.1:1".parse().unwrap());
+        self.apply(Action::Open { nonce: 1, node: NodeId::from_random(self.index + 1), placement });
+        SessionId(self.index)
+    }
+
+    fn command(&mut self, session: SessionId, command: Command) -> Reply {
+        let serial = self.keyspace.sessions()[&session].last_serial() + 1;
+        let Event::Replied { replies, .. } = self.apply(batch(session, serial, command)) else {
+            panic!("no reply")
+        };
+        replies[0].clone()
+    }
+
+    fn ask(&mut self, session: SessionId, command: ClaimCommand) -> Reply {
+        self.command(session, Command::Claim(command))
+    }
+
+    /// Takes the name `n`. Gives the epoch, the saved state, and whether one was given up.
+    fn take(&mut self, session: SessionId) -> (u64, Reply, bool) {
+        let Reply::Array(reply) = self.ask(session, take("n")) else { panic!("not taken") };
+        let Reply::Integer(epoch) = reply[0] else { panic!("{reply:?}") };
+        (epoch.cast_unsigned(), reply[1].clone(), reply[2] == DONE)
+    }
+
+    /// A process takes the name, and dies after some time without a save.
+    fn take_and_die(&mut self, after: Duration) -> (Reply, bool) {
+        let session = self.open();
+        let (_, saved, is_given_up) = self.take(session);
+        self.pass(after);
+        self.apply(Action::Expire { session });
+        (saved, is_given_up)
+    }
+
+    /// Leaves the name vacant with a state. Gives the epoch of its owner.
+    fn leave_state(&mut self) -> u64 {
+        let session = self.open();
+        let (epoch, ..) = self.take(session);
+        assert_eq!(self.ask(session, save(epoch, "s")), DONE);
+        self.apply(Action::Expire { session });
+        epoch
+    }
+}
+
+#[test]
+fn only_the_owner_saves_and_only_under_its_epoch() {
+    let mut log = Log::new();
+    let (a, b) = (log.open(), log.open());
+    let (first, saved, _) = log.take(a);
+    assert_eq!(saved, Reply::Nil);
+    assert_eq!([log.ask(a, take("n")), log.ask(b, take("n"))], [Reply::Nil, Reply::Nil]);
+    assert_eq!(log.ask(b, save(first, "b")), LOST);
+    let release =
+        |epoch| ClaimCommand::Release { name: "n".into(), epoch, state: Some("r".into()) };
+    assert_eq!([log.ask(b, release(None)), log.ask(a, release(Some(first)))], [LOST, DONE]);
+    assert_eq!(log.ask(a, save(first, "vacant")), LOST);
+    let (second, saved, _) = log.take(a);
+    assert_eq!((second > first, saved), (true, Reply::Bulk("r".into())));
+    let finish = |epoch| ClaimCommand::Finish { name: "n".into(), epoch };
+    for stale in [save(first, "old"), release(Some(first)), finish(first)] {
+        assert_eq!(log.ask(a, stale), LOST);
+    }
+    log.command(a, Command::parse(&["FLUSHALL".into()]).unwrap());
+    assert_eq!(log.ask(a, finish(second)), DONE);
+    assert_eq!(log.keyspace.usage().used, 0);
+    let (third, saved, _) = log.take(b);
+    assert_eq!((third > second, saved), (true, Reply::Nil));
+}
+
+#[test]
+fn a_state_outlives_its_owner_until_its_time_has_passed() {
+    let mut log = Log::new();
+    log.take_and_die(Duration::ZERO);
+    assert_eq!(log.keyspace.usage().used, 0, "a name without a state goes with its owner");
+    log.leave_state();
+    log.pass(KEEP - Duration::from_millis(1));
+    assert_eq!(log.keyspace.claims().vacant(0).count(), 1);
+    assert_eq!(log.take_and_die(KEEP * 2).0, Reply::Bulk("s".into()));
+    assert_eq!(log.keyspace.next_deadline(), Some(log.now.saturating_add(KEEP)));
+    log.pass(KEEP);
+    assert_eq!((log.keyspace.usage().used, log.keyspace.claims().vacant(0).count()), (0, 0));
+}
+
+#[test]
+fn a_state_is_given_up_when_its_successors_die_early() {
+    let (mut log, kept) = (Log::new(), (Reply::Bulk("s".into()), false));
+    log.leave_state();
+    for _ in 0..2 * FAILURES_MAX {
+        assert_eq!(log.take_and_die(Duration::from_secs(60)), kept);
+    }
+    for _ in 0..FAILURES_MAX {
+        assert_eq!(log.take_and_die(Duration::from_secs(1)), kept);
+    }
+    assert_eq!(log.take_and_die(Duration::ZERO), (Reply::Nil, true));
+    assert_eq!(log.take_and_die(Duration::ZERO), (Reply::Nil, false));
+}
+
+#[test]
+fn epochs_grow_over_lost_entries_though_a_wall_clock_went_back() {
+    let mut log = Log::new();
+    log.apply(Action::SetUnixTime { offset: UnixOffset::from_millis(86_400_000) });
+    log.leave_state();
+    log.apply(Action::SetUnixTime { offset: UnixOffset::from_millis(-86_400_000) });
+    let mut survivor = Log { keyspace: log.keyspace.fork(), ..log };
+    let lost = (0..20).map(|_| log.leave_state()).max().unwrap();
+    survivor.pass(Duration::from_millis(1));
+    assert!(survivor.leave_state() > lost);
+}
+
+#[test]
+fn epochs_grow_from_one_cluster_to_another_whose_own_clock_is_behind() {
+    let (mut left, mut joined) = (Log::new(), Log::new());
+    joined.now = Timestamp::from_millis(left.now.as_millis() - 500_000);
+    joined.apply(Action::SetUnixTime { offset: UnixOffset::from_millis(500_000) });
+    let before = (0..20).map(|_| left.leave_state()).max().unwrap();
+    joined.pass(Duration::from_millis(1));
+    let after = joined.leave_state();
+    assert!(before < after && after < 1 << 53);
+}
+
+#[test]
+fn claims_count_in_the_size_of_the_state() {
+    let mut log = Log::new();
+    let limits = [(Setting::StateMax, 1 << 20), (Setting::ValueMax, 1 << 20)];
+    super::cluster::agree(&mut log.keyspace, Settings::default().with(limits));
+    let session = log.open();
+    let (epoch, ..) = log.take(session);
+    let refusal =
+        |reply| if let Reply::Error(error) = reply { error.to_string() } else { String::new() };
+    assert!(refusal(log.ask(session, save(epoch, vec![0; 1 << 20]))).starts_with("OOM"));
+    assert!(refusal(log.ask(session, save(epoch, vec![0; 2 << 20]))).contains("1048576"));
+    for _ in 0..2 {
+        assert_eq!(log.ask(session, save(epoch, vec![0; (1 << 20) - 500])), DONE);
+    }
+    assert_eq!(log.keyspace.usage().used, (1 << 20) - 500 + 384 + 1);
+    assert!(refusal(log.ask(session, take("other"))).starts_with("OOM"));
+}

@@ -1,0 +1,223 @@
+//! The claims that this process holds, kept equal to what the replicated state says of its session.
+//!
+//! Owns the end of a claim that the state no longer has, and the release of a name that nobody here wants: its claim was dropped, or
+//! nobody knows whether it was taken. Invariant: this process does one thing with a name at a time, so a release cannot hit a later claim.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::{Notify, watch};
+use tokio::time::{sleep, timeout_at};
+
+use super::{Error, Event, Node};
+use crate::command::{ClaimCommand, Command, Operation, Request};
+
+/// How many names one entry frees.
+const FREED_MAX: usize = 256;
+/// How long to wait before a release that was not answered is sent again.
+const PAUSE: Duration = Duration::from_millis(100);
+/// Names that come from one node within this time are one line of the history.
+const MOVES_TOGETHER: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Default)]
+struct Names {
+    /// With the epoch, and what tells the claim of its end by being dropped.
+    held: BTreeMap<Bytes, (u64, watch::Sender<()>)>,
+    asked: BTreeSet<Bytes>,
+    unwanted: BTreeSet<Bytes>,
+}
+
+/// What this process does with names.
+#[derive(Debug, Default)]
+pub(super) struct Held {
+    names: Mutex<Names>,
+    /// A name is no longer asked for, or no longer unwanted.
+    settled: Notify,
+    unwanted: Notify,
+    /// For each former owner, how many names came from it and the first one, until the history has them.
+    moves: Mutex<BTreeMap<u64, (usize, Bytes)>>,
+    moved: Notify,
+}
+
+impl Names {
+    fn end(&mut self, name: &Bytes, epoch: u64) -> bool {
+        let is_held = self.held.get(name).is_some_and(|(held, _)| *held == epoch);
+        is_held && self.held.remove(name).is_some()
+    }
+
+    fn is_busy(&self, name: &Bytes) -> bool {
+        self.asked.contains(name) || self.unwanted.contains(name)
+    }
+}
+
+impl Held {
+    /// Notes that the state no longer has a claim.
+    pub(super) fn end(&self, name: &Bytes, epoch: u64) {
+        self.names.lock().end(name, epoch);
+    }
+
+    /// Has a name freed if this claim still holds it.
+    pub(super) fn let_go(&self, name: &Bytes, epoch: u64) {
+        let mut names = self.names.lock();
+        if names.end(name, epoch) {
+            names.unwanted.insert(name.clone());
+            self.unwanted.notify_one();
+        }
+    }
+
+    /// Counts a name that came from the node with this id.
+    pub(super) fn count_move(&self, former: u64, name: &Bytes) {
+        self.moves.lock().entry(former).or_insert_with(|| (0, name.clone())).0 += 1;
+        self.moved.notify_one();
+    }
+}
+
+/// The one call of this process that asks for a name. Dropped without an outcome, it has the name freed.
+pub(super) struct Asking<'a> {
+    node: &'a Node,
+    name: &'a Bytes,
+    is_doubtful: bool,
+}
+
+impl<'a> Asking<'a> {
+    /// Waits for its turn. Gives none if this process holds the name.
+    pub(super) async fn begin(node: &'a Node, name: &'a Bytes) -> Result<Option<Self>, Error> {
+        let (held, deadline) = (&node.0.held, node.consensus().deadline());
+        loop {
+            let settled = held.settled.notified();
+            {
+                let mut names = held.names.lock();
+                if names.held.get(name).is_some_and(|(epoch, _)| node.owns(name, *epoch)) {
+                    return Ok(None);
+                }
+                names.held.remove(name);
+                if !names.is_busy(name) {
+                    names.asked.insert(name.clone());
+                    return Ok(Some(Self { node, name, is_doubtful: true }));
+                }
+            }
+            timeout_at(deadline, settled).await.map_err(|_| Error::TryAgain)?;
+        }
+    }
+
+    /// The name was surely not taken.
+    pub(super) fn refused(mut self) {
+        self.is_doubtful = false;
+    }
+
+    /// The name was taken. Gives what tells of the claim's end, which may have come already.
+    pub(super) fn granted(mut self, epoch: u64) -> watch::Receiver<()> {
+        let (sender, receiver) = watch::channel(());
+        let mut names = self.node.0.held.names.lock();
+        self.is_doubtful = !self.node.owns(self.name, epoch);
+        if !self.is_doubtful {
+            names.held.insert(self.name.clone(), (epoch, sender));
+        }
+        drop(names);
+        receiver
+    }
+}
+
+impl Drop for Asking<'_> {
+    fn drop(&mut self) {
+        let held = &self.node.0.held;
+        let mut names = held.names.lock();
+        names.asked.remove(self.name);
+        if self.is_doubtful {
+            names.unwanted.insert(self.name.clone());
+            held.unwanted.notify_one();
+        }
+        held.settled.notify_waiters();
+    }
+}
+
+impl Node {
+    /// Tells whether the open session of this node owns a name under an epoch, by the state here.
+    fn owns(&self, name: &[u8], epoch: u64) -> bool {
+        let own = self.consensus().session().map(|session| (session, epoch));
+        own.is_some() && self.consensus().with_claims(|claims, _| claims.owner(name)) == own
+    }
+
+    /// Ends the claims that the state does not have. Frees names that only the state has: a recovery may undo a release.
+    fn review_claims(&self) {
+        let held = &self.0.held;
+        let mut names = held.names.lock();
+        names.held.retain(|name, (epoch, _)| self.owns(name, *epoch));
+        let Some(session) = self.consensus().session() else { return };
+        let orphans: Vec<Bytes> = self.consensus().with_claims(|claims, _| {
+            let is_orphan = |name: &&Bytes| !names.held.contains_key(*name) && !names.is_busy(name);
+            claims.of(session).filter(is_orphan).cloned().collect()
+        });
+        if !orphans.is_empty() {
+            names.unwanted.extend(orphans);
+            held.unwanted.notify_one();
+        }
+    }
+}
+
+/// Runs until the node leaves or stops. Then all its claims have ended.
+pub(super) async fn run(node: Node) {
+    tokio::select! {
+        biased;
+        () = node.ends() => {}
+        () = review(&node) => {}
+        () = free(&node) => {}
+        () = note_moves(&node) => {}
+    }
+    node.0.held.names.lock().held.clear();
+}
+
+/// The sessions change when one ends, and when a snapshot replaces the state.
+async fn review(node: &Node) {
+    let (mut sessions, mut events) = (node.consensus().sessions(), node.events());
+    loop {
+        tokio::select! {
+            biased;
+            changed = sessions.changed() => if changed.is_err() { return },
+            event = events.next() => match event {
+                Some(Event::SessionLost { .. } | Event::Missed { .. }) => {}
+                Some(_) => continue,
+                None => return,
+            },
+        }
+        node.review_claims();
+    }
+}
+
+async fn free(node: &Node) {
+    let held = &node.0.held;
+    loop {
+        let some: Vec<Bytes> = held.names.lock().unwanted.iter().take(FREED_MAX).cloned().collect();
+        if some.is_empty() {
+            held.unwanted.notified().await;
+            continue;
+        }
+        let release = |name: &Bytes| {
+            let command = ClaimCommand::Release { name: name.clone(), epoch: None, state: None };
+            Request::One(Operation::new(0, Command::Claim(command)))
+        };
+        if node.execute(some.iter().map(release).collect()).await.iter().any(Result::is_err) {
+            sleep(PAUSE).await;
+            continue;
+        }
+        let mut names = held.names.lock();
+        for name in &some {
+            names.unwanted.remove(name);
+        }
+        held.settled.notify_waiters();
+    }
+}
+
+async fn note_moves(node: &Node) {
+    let held = &node.0.held;
+    loop {
+        held.moved.notified().await;
+        sleep(MOVES_TOGETHER).await;
+        let moves = std::mem::take(&mut *held.moves.lock());
+        for (former, (count, first)) in moves {
+            node.note_moved(former, count, &first);
+        }
+    }
+}

@@ -1,0 +1,93 @@
+//! Byte streams on whole nodes: many at once, a reader that stalls, a node that goes.
+//!
+//! Owns the scenarios that need several nodes. Invariant: every wait has a deadline.
+
+use std::io::ErrorKind;
+
+use futures_util::future::join_all;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
+
+use super::tests::{PATIENCE, address, ask, three};
+use super::*;
+use crate::transport::MemoryNetwork;
+use crate::tunnel::Error;
+
+fn echo(node: &Node) {
+    let mut listener = node.listen(b"echo").unwrap();
+    tokio::spawn(async move {
+        while let Some(stream) = listener.accept().await {
+            let (mut from, mut to) = tokio::io::split(stream);
+            tokio::spawn(async move { tokio::io::copy(&mut from, &mut to).await });
+        }
+    });
+}
+
+async fn is_echoed(from: &Node, to: &Node, size: usize) {
+    let sent: Vec<u8> = (0..=250).cycle().skip(size % 251).take(size).collect();
+    let (mut reader, mut writer) = tokio::io::split(from.connect(to.id(), b"echo").await.unwrap());
+    let mut back = Vec::new();
+    let write = async { writer.write_all(&sent).await.and(writer.shutdown().await) };
+    let both = async { tokio::try_join!(write, reader.read_to_end(&mut back)) };
+    timeout(PATIENCE, both).await.unwrap().unwrap();
+    assert!(back == sent, "{} of {size} bytes came back", back.len());
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_streams_than_the_transport_has_carry_their_bytes() {
+    let [a, b, _c] = three(&MemoryNetwork::new(1)).await;
+    echo(&b);
+    let sizes = (0..300).chain([500_000]);
+    join_all(sizes.map(|size| is_echoed(&a, &b, size))).await;
+    is_echoed(&b, &b, 200_000).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_reader_that_stalls_holds_up_only_its_own_writer() {
+    let [a, b, _c] = three(&MemoryNetwork::new(1)).await;
+    echo(&b);
+    let mut listener = b.listen(b"slow").unwrap();
+    let mut stalled = Vec::new();
+    for _ in 0..8 {
+        let (mut stream, mut written) = (a.connect(b.id(), b"slow").await.unwrap(), 0);
+        while let Ok(count) = timeout(PATIENCE / 600, stream.write(&[7; 10_000])).await {
+            written += count.unwrap();
+        }
+        assert_eq!(written, 64 * 1024);
+        stalled.push(stream);
+    }
+    is_echoed(&a, &b, 100_000).await;
+    ask(&a, "SET k v").await;
+    drop(stalled);
+    let (mut stream, mut read) = (listener.accept().await.unwrap(), Vec::new());
+    timeout(PATIENCE, stream.read_to_end(&mut read)).await.unwrap().unwrap();
+    assert_eq!((stream.peer(), read.len()), (a.id(), 64 * 1024));
+    assert_eq!(stream.write(b"x").await.unwrap_err().kind(), ErrorKind::BrokenPipe);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_fails_says_why_and_the_link_is_made_again() {
+    let network = MemoryNetwork::new(1);
+    let [a, b, _c] = three(&network).await;
+    echo(&b);
+    assert!(matches!(b.listen(b"echo"), Err(Error::Refused(_))));
+    assert!(matches!(b.listen(&[0; 256]), Err(Error::Refused(text)) if text.contains("255")));
+    let nobody = a.connect(b.id(), b"other").await;
+    assert!(matches!(nobody, Err(Error::Refused(text)) if text.contains("nobody listens")));
+    assert!(matches!(a.connect(NodeId::from_random(5), b"echo").await, Err(Error::Unreachable(_))));
+
+    let (mut stream, mut events) = (a.connect(b.id(), b"echo").await.unwrap(), b.events());
+    network.isolate(address(2));
+    let broken = timeout(PATIENCE, stream.read_u8()).await.unwrap().unwrap_err();
+    assert_eq!(broken.kind(), ErrorKind::ConnectionReset);
+    let gone = timeout(PATIENCE, a.connect(b.id(), b"echo")).await.unwrap();
+    assert!(
+        matches!(&gone, Err(Error::Unreachable(text)) if text.contains("no member")),
+        "{gone:?}"
+    );
+    network.heal();
+    let renewed =
+        async { while !matches!(events.next().await, Some(Event::SessionRenewed { .. })) {} };
+    timeout(PATIENCE, renewed).await.unwrap();
+    is_echoed(&a, &b, 10).await;
+}

@@ -1,0 +1,197 @@
+//! Byte streams between nodes, as many as there are players: ordered, reliable, with back pressure.
+//!
+//! Owns the services that listen on this node, and the links to other nodes. Does not know what the bytes mean, nor who is a member.
+//! Invariant: all streams from one node to another share one stream of the transport, whose priority is below that of votes and the
+//! log; a reader that stalls holds up only its own stream.
+//!
+//! ```text
+//! ByteStream ─► link (buffers, credit, turns) ─► frame ─► transport ─► link ─► ByteStream ◄─ Listener::accept
+//! ```
+
+mod frame;
+mod link;
+mod stream;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use parking_lot::Mutex;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use self::link::Link;
+pub use self::stream::ByteStream;
+use crate::ids::{FormationId, GroupId, NodeId};
+use crate::transport::{self, Class, Inbound, Peer, Purpose, Transport};
+
+/// The longest name of a service, in bytes.
+const SERVICE_MAX: usize = 255;
+/// How many streams may wait for [`Listener::accept`].
+const BACKLOG_MAX: usize = 4096;
+/// How long another node may take to accept or refuse a stream.
+const CONNECT_MAX: Duration = Duration::from_secs(5);
+
+/// Why there is no stream, or no listener.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Error {
+    /// Trying again will not help before somebody changes something.
+    #[error("{0}")]
+    Refused(String),
+    /// The other node is gone, or does not answer. Ask again where to go.
+    #[error("{0}")]
+    Unreachable(String),
+}
+
+/// Takes the streams that nodes open to one service. Dropping it ends the service, but not the streams that it gave.
+#[derive(Debug)]
+pub struct Listener {
+    service: Bytes,
+    inbox: mpsc::Receiver<ByteStream>,
+    services: Arc<Services>,
+}
+
+impl Listener {
+    /// Waits for the next stream; gives none when the node leaves.
+    ///
+    /// # Cancel safety
+    /// Safe.
+    pub async fn accept(&mut self) -> Option<ByteStream> {
+        self.inbox.recv().await
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.services.0.lock().remove(&self.service);
+    }
+}
+
+#[derive(Debug, Default)]
+struct Services(Mutex<BTreeMap<Bytes, mpsc::Sender<ByteStream>>>);
+
+impl Services {
+    /// Takes a place in the backlog of a service, or tells why there is none.
+    fn reserve(&self, service: &[u8]) -> Result<mpsc::OwnedPermit<ByteStream>, String> {
+        let name = || String::from_utf8_lossy(service);
+        let listener = self.0.lock().get(service).cloned();
+        let listener = listener.ok_or_else(|| format!("nobody listens to '{}'", name()))?;
+        let place = listener.try_reserve_owned();
+        place.map_err(|_| format!("{BACKLOG_MAX} streams wait for '{}' already", name()))
+    }
+}
+
+/// The link that this node has dialled to another one. Locked while it is dialled.
+type Dialled = Arc<tokio::sync::Mutex<Weak<Link>>>;
+
+/// The byte streams of one node.
+#[derive(Debug)]
+pub(crate) struct Tunnels {
+    transport: Transport,
+    services: Arc<Services>,
+    dialled: Mutex<BTreeMap<NodeId, Dialled>>,
+    /// The links in both directions. Each lives as long as its task or one of its streams.
+    links: Mutex<Vec<Weak<Link>>>,
+}
+
+fn check_service(service: &[u8]) -> Result<Bytes, Error> {
+    let size = service.len();
+    if size > SERVICE_MAX {
+        let text =
+            format!("a service name of {size} bytes exceeds the limit of {SERVICE_MAX} bytes");
+        return Err(Error::Refused(text));
+    }
+    Ok(Bytes::copy_from_slice(service))
+}
+
+impl Tunnels {
+    pub(crate) fn new(transport: Transport) -> Self {
+        let (dialled, links) = (Mutex::default(), Mutex::default());
+        Self { transport, services: Arc::default(), dialled, links }
+    }
+
+    pub(crate) fn listen(&self, service: &[u8]) -> Result<Listener, Error> {
+        let service = check_service(service)?;
+        let mut services = self.services.0.lock();
+        if services.contains_key(&service) {
+            let name = String::from_utf8_lossy(&service);
+            return Err(Error::Refused(format!("this node listens to '{name}' already")));
+        }
+        let (sender, inbox) = mpsc::channel(BACKLOG_MAX);
+        services.insert(service.clone(), sender);
+        Ok(Listener { service, inbox, services: Arc::clone(&self.services) })
+    }
+
+    pub(crate) async fn connect(
+        &self,
+        node: NodeId,
+        peer: &Peer,
+        service: &[u8],
+    ) -> Result<ByteStream, Error> {
+        let service = check_service(service)?;
+        let connect = async { self.link_to(node, peer).await?.open(service).await };
+        let late = |_| Error::Unreachable(format!("node {node} did not answer in {CONNECT_MAX:?}"));
+        timeout(CONNECT_MAX, connect).await.map_err(late)?
+    }
+
+    async fn link_to(&self, node: NodeId, peer: &Peer) -> Result<Arc<Link>, Error> {
+        let dialled = Arc::clone(self.dialled.lock().entry(node).or_default());
+        let mut dialled = dialled.lock().await;
+        if let Some(link) = dialled.upgrade().filter(|link| link.is_up()) {
+            return Ok(link);
+        }
+        let link = if node == self.transport.identity().node {
+            let (near, far) = (self.new_link(node), self.new_link(node));
+            tokio::spawn(link::run_here(Arc::clone(&near), far, Arc::clone(&self.services)));
+            near
+        } else {
+            let (group, formation) = (GroupId::default(), FormationId::NONE);
+            let opened =
+                self.transport.open(peer, Purpose { class: Class::Tunnel, group, formation });
+            let (sender, receiver, _) = opened.await.map_err(|error| {
+                let is_refused = matches!(error, transport::Error::Refused { .. });
+                if is_refused {
+                    Error::Refused(error.to_string())
+                } else {
+                    Error::Unreachable(error.to_string())
+                }
+            })?;
+            let link = self.new_link(node);
+            tokio::spawn(Arc::clone(&link).run(sender, receiver, None));
+            link
+        };
+        *dialled = Arc::downgrade(&link);
+        Ok(link)
+    }
+
+    fn new_link(&self, node: NodeId) -> Arc<Link> {
+        let link = Arc::new(Link::new(node));
+        let mut links = self.links.lock();
+        links.retain(|link| link.strong_count() > 0);
+        links.push(Arc::downgrade(&link));
+        link
+    }
+
+    /// Serves a link that another node has dialled, until it ends.
+    pub(crate) async fn serve(&self, inbound: Inbound) {
+        let Inbound { remote, sender, receiver, .. } = inbound;
+        self.new_link(remote.id).run(sender, receiver, Some(Arc::clone(&self.services))).await;
+    }
+
+    /// Breaks the streams to and from some nodes.
+    pub(crate) fn cut(&self, is_gone: impl Fn(NodeId) -> bool, why: &str) {
+        self.dialled.lock().retain(|node, _| !is_gone(*node));
+        let links: Vec<_> = self.links.lock().iter().filter_map(Weak::upgrade).collect();
+        for link in links.iter().filter(|link| is_gone(link.node)) {
+            link.fail(why);
+        }
+    }
+
+    /// Breaks all streams and ends all listeners.
+    pub(crate) fn stop(&self) {
+        self.services.0.lock().clear();
+        self.cut(|_| true, "this node has stopped");
+    }
+}
