@@ -129,7 +129,7 @@ pub struct Setup {
     pub fault_every: u64,
     /// What clients do.
     pub workloads: Vec<Workload>,
-    /// Whether processes push jobs to each other and wait for them.
+    /// Whether processes push jobs to each other and wait for them. Without an upgrade, they also compete for claims.
     pub has_jobs: bool,
     /// Whether clients now and then use the registers without a pause.
     pub has_rushes: bool,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use quorate::ids::NodeId;
 
 use super::super::setup::Workload;
+use super::claims::Claims;
 use super::jobs::Jobs;
 use super::perform;
 use crate::chance::Chance;
@@ -43,6 +44,7 @@ struct Inner {
     nodes: Mutex<BTreeMap<NodeId, u8>>,
     findings: Mutex<Vec<String>>,
     jobs: Jobs,
+    claims: Claims,
 }
 
 /// A key in use.
@@ -84,6 +86,7 @@ impl Ground {
             nodes: Mutex::default(),
             findings: Mutex::default(),
             jobs: Jobs::default(),
+            claims: Claims::default(),
         }));
         for workload in workloads {
             let fresh = (0..keys).map(|_| ground.fresh_key(*workload)).collect();
@@ -173,6 +176,12 @@ impl Ground {
     #[must_use]
     pub fn jobs(&self) -> &Jobs {
         &self.0.jobs
+    }
+
+    /// What became of all claims.
+    #[must_use]
+    pub fn claims(&self) -> &Claims {
+        &self.0.claims
     }
 
     /// Notes something that must not be.

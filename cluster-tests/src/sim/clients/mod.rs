@@ -3,6 +3,7 @@
 //! Owns what each of them does next. Does not own what all share (`ground`), nor how one operation goes (`perform`). Invariant:
 //! a client does one thing after the other, and one whose operation has no known outcome goes on under another number.
 
+pub mod claims;
 pub mod ground;
 pub mod jobs;
 mod listen;
@@ -57,6 +58,12 @@ pub fn start(host: &Host, setup: &Setup, ground: &Ground, chance: &mut Chance) {
         let (ground, leaves, chance) = (ground.clone(), host.leaves(), chance.branch());
         let patience = Duration::from_millis(setup.patience);
         host.spawn(move |node| jobs::run(node, ground, leaves, patience, chance));
+    }
+    // A claim would raise the feature level before the operator is done.
+    if setup.has_jobs && setup.upgrade.is_none() {
+        let (ground, leaves, chance) = (ground.clone(), host.leaves(), chance.branch());
+        let patience = Duration::from_millis(setup.patience);
+        host.spawn(move |node| claims::run(node, ground, leaves, patience, chance));
     }
     if setup.has_rushes && setup.workloads.contains(&Workload::Register) {
         let client = new_client(chance);
