@@ -4,6 +4,7 @@
 /// <reference types="node" />
 
 import type { EventEmitter } from "node:events";
+import type { Duplex } from "node:stream";
 
 export * from "./lib/driver";
 
@@ -50,7 +51,8 @@ export interface NodeOptions {
 /**
  * Why a call failed. `code` says what is known: `TRYAGAIN` and `CLUSTERDOWN` it had no effect, `UNKNOWN` it may have had its
  * effect, `STOPPED` this node has left, `CONFIG` an option is wrong, `START` the node could not start; for requests
- * `NORESPONDERS`, `GONE`, `DECLINED`, `TIMEOUT`, `BUSY`; `TOOLARGE` and `FULL` name their limits; anything else is the first word of
+ * `NORESPONDERS`, `GONE`, `DECLINED`, `TIMEOUT`, `BUSY`; for claims `LOST`; for byte streams `REFUSED`, `UNREACHABLE`,
+ * `ECONNRESET`, `EPIPE`; `TOOLARGE` and `FULL` name their limits; anything else is the first word of
  * Redis' own error (`WRONGTYPE`, `ERR`, `OOM` when the state is full, …).
  */
 export declare class QuorateError extends Error {
@@ -185,6 +187,31 @@ export interface NodeEvents {
   stopped: { reason: string; wasStarted: boolean };
 }
 
+/** The ownership of a name. Its calls take effect in their order, and reject with `LOST` once it has ended. */
+export interface Claim {
+  readonly name: Data;
+  /** Above that of every earlier claim. */
+  readonly epoch: number;
+  /** What was saved last before this claim began. */
+  readonly saved: Buffer | null;
+  /** Whether a saved state was dropped, because five owners in a row ended soon after they got it. */
+  readonly givenUp: boolean;
+  /** Aborts when this process learns that it has lost the name. */
+  readonly lost: AbortSignal;
+  /** Replaces the saved state. A save that still waits for its turn gives way to a later one, and resolves with it. */
+  save(state: Data): Promise<void>;
+  /** Frees the name. With a state, it saves in the same step. */
+  release(state?: Data): Promise<void>;
+  /** Deletes the name and its state. */
+  finish(): Promise<void>;
+}
+
+/** Bytes to and from another node. As a socket does, it emits `error` when it breaks, and keeps the event loop alive while it is read. */
+export interface ByteStream extends Duplex {
+  /** The id of the node at the other end. */
+  readonly peer: string;
+}
+
 export interface Node extends Leaderboard {}
 /** A node for servers that are not Colyseus. Nothing of it but a call under way keeps the event loop alive. */
 export declare class Node implements Commands {
@@ -220,6 +247,18 @@ export declare class Node implements Commands {
   /** Replies to requests; gives a function that ends it. */
   respond(channel: string, responder: (payload: string, channel: string) => Data | number | Promise<Data | number>): Promise<() => void>;
   respond(channel: string, responder: (payload: Buffer, channel: string) => Data | number | Promise<Data | number>, options: { buffers: true }): Promise<() => void>;
+  /** Claims a name; gives null if it has an owner, which may be this process. A state without an owner stays for `keepMs`, by default an hour. */
+  claim(name: Data, options?: { keepMs?: number }): Promise<Claim | null>;
+  /** Gives the id and the name of the node that owns a name. */
+  owner(name: Data): Promise<{ node: string; name: string; epoch: number } | null>;
+  /** Gives what was saved last for a name, without claiming it. */
+  saved(name: Data): Promise<Buffer | null>;
+  /** Tells of names with a saved state and no owner, first of those that there are; gives a function that ends it. */
+  vacant(prefix: Data, listener: (name: string) => void): Promise<() => void>;
+  /** Takes the byte streams that nodes open to a service of this one; gives a function that ends it. */
+  listen(service: Data, listener: (stream: ByteStream) => void): Promise<() => void>;
+  /** Opens a byte stream to a service of the node with this id. */
+  connect(node: string, service: Data): Promise<ByteStream>;
   command: Commands["command"];
   transaction: Commands["transaction"];
   get: Commands["get"];

@@ -4,10 +4,12 @@
 "use strict";
 
 const { EventEmitter } = require("node:events");
+const { ask, claim, data, follow } = require("./claim.cjs");
 const { BOUND, BUFFERS, Handle, word } = require("./handle.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { ClusterPresence } = require("./presence.cjs");
 const { openAlone } = require("./shared.cjs");
+const { ByteStream } = require("./stream.cjs");
 
 /** How long a request waits for its reply unless it is told otherwise. */
 const REQUEST_MS = 2_000;
@@ -232,15 +234,15 @@ class Node extends Commands {
 
   /** Calls `listener(payload, channel)` for each message to a channel; gives a function that ends it. */
   subscribe(channel, listener, options) {
-    return this.listen("channel", channel, listener, options);
+    return this.listenTo("channel", channel, listener, options);
   }
 
   /** The same for all channels that match a pattern of Redis. */
   psubscribe(pattern, listener, options) {
-    return this.listen("pattern", pattern, listener, options);
+    return this.listenTo("pattern", pattern, listener, options);
   }
 
-  async listen(kind, name, listener, { buffers = false } = {}) {
+  async listenTo(kind, name, listener, { buffers = false } = {}) {
     const isPattern = kind === "pattern";
     const listeners = this.listeners[kind];
     const call = (payload, channel) => listener(buffers ? payload : payload.toString(), channel);
@@ -286,6 +288,39 @@ class Node extends Commands {
       shared.responders.delete(number);
       shared.native.endRespond(number);
     };
+  }
+
+  /** Claims a name; gives null if it has an owner. */
+  claim(name, { keepMs } = {}) {
+    return claim(this.handle.shared, name, keepMs);
+  }
+
+  /** Tells where a name lives; null if it has no owner. */
+  async owner(name) {
+    const owner = await ask(this.handle.shared, "owner", data("a name", name));
+    return owner && { node: owner[0], name: owner[1], epoch: owner[2] };
+  }
+
+  /** Gives what was saved last for a name, without claiming it. */
+  async saved(name) {
+    return ask(this.handle.shared, "saved", data("a name", name));
+  }
+
+  /** Calls `listener(name)` for each name with a saved state and no owner; gives a function that ends it. */
+  async vacant(prefix, listener) {
+    return follow(this.handle.shared, "vacant", data("a prefix", prefix), listener);
+  }
+
+  /** Calls `listener(stream)` for each byte stream that a node opens to a service; gives a function that ends it. */
+  async listen(service, listener) {
+    const { shared } = this.handle;
+    return follow(shared, "listen", data("a service", service), (...opened) => listener(new ByteStream(shared, ...opened)));
+  }
+
+  /** Opens a byte stream to a service of a node. */
+  async connect(node, service) {
+    const { shared } = this.handle;
+    return new ByteStream(shared, ...(await ask(shared, "connect", String(node), data("a service", service))));
   }
 }
 

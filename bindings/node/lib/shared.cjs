@@ -10,7 +10,7 @@ const { Handle } = require("./handle.cjs");
 const { NativeNode } = require("./native.cjs");
 
 /** The kinds of what comes from the addon, as `src/port.rs` numbers them. */
-const [ANSWER, FAILURE, MESSAGE, LOST, EVENT, REQUEST] = [0, 1, 2, 3, 4, 5];
+const [ANSWER, FAILURE, MESSAGE, LOST, EVENT, REQUEST, STREAM] = [0, 1, 2, 3, 4, 5, 6];
 
 /** How long what was asked before a leave may take, and how long the leave itself. */
 const FLUSH_MAX_MS = 5_000;
@@ -124,6 +124,7 @@ class Shared {
       else if (kind === LOST) this.lanes.get(number)?.onLost(...value);
       else if (kind === EVENT) this.happened(...value);
       else if (kind === REQUEST) this.responders.get(number)?.(...value);
+      else if (kind === STREAM) (this.responders.get(number) ?? ((stream) => this.native.closeStream(stream)))(...value);
     } catch (error) {
       process.nextTick(() => {
         throw error;

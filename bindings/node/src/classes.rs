@@ -19,18 +19,20 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::call::{Call, Class, Limits, Manner};
+use crate::claims::Claims;
 use crate::lane::{self, Job, Stage};
 use crate::listen::{self, Asked, Ear};
 use crate::listing::Listing;
 use crate::options::{self, Way};
 use crate::port::{Item, Kind as ItemKind, Port};
 use crate::runtime::runtime;
+use crate::streams::Streams;
 use crate::value::{self, Failure, Value};
 
 /// A string or bytes.
-type Word = Either<String, Buffer>;
+pub(crate) type Word = Either<String, Buffer>;
 
-fn bytes(word: Word) -> Bytes {
+pub(crate) fn bytes(word: Word) -> Bytes {
     match word {
         Either::A(text) => Bytes::from(text),
         Either::B(buffer) => Bytes::copy_from_slice(&buffer),
@@ -45,14 +47,16 @@ fn thrown(failure: &Failure) -> Error {
     Error::new(Status::InvalidArg, format!("{} {}", failure.code, failure.text))
 }
 
-fn started<T>(built: std::io::Result<T>) -> Result<T> {
+pub(crate) fn started<T>(built: std::io::Result<T>) -> Result<T> {
     built.map_err(|error| Error::new(Status::GenericFailure, error.to_string()))
 }
 
 /// A node of this process.
 #[napi]
 pub struct NativeNode {
-    port: Arc<Port>,
+    pub(crate) port: Arc<Port>,
+    pub(crate) claims: Claims,
+    pub(crate) streams: Arc<Streams>,
     limits: Limits,
     stage: watch::Receiver<Stage>,
     asked: Arc<Asked>,
@@ -79,7 +83,8 @@ impl NativeNode {
         let (tell, stage) = watch::channel(Stage::Starting);
         started(runtime())?.spawn(start(config, way, tell, Arc::clone(&port)));
         let (asked, responders) = (Arc::default(), Mutex::default());
-        Ok(Self { port, limits, stage, asked, responders })
+        let (claims, streams) = (Claims::default(), Arc::default());
+        Ok(Self { port, claims, streams, limits, stage, asked, responders })
     }
 
     /// Takes all that waits: kind, number and value in turn.
@@ -157,21 +162,34 @@ impl NativeNode {
     pub fn respond(&self, call: u32, channel: Word, number: u32) -> Result<()> {
         let channel = bytes(channel);
         let (asked, port) = (Arc::clone(&self.asked), Arc::clone(&self.port));
-        // The task that listens ends with this one's handle, which `end_respond` aborts.
-        let (opened, responder) = tokio::sync::oneshot::channel();
+        let begin = self.task(number, move |it| listen::respond(number, it, asked, port))?;
+        self.with_node(call, async move |node| {
+            node.respond(&channel).map_or_else(|error| listen::failed(&error), begin)
+        })
+    }
+
+    /// Starts a task that `end_respond` ends. It runs once it is given what it listens to.
+    pub(crate) fn task<T, Run, Runs>(
+        &self,
+        number: u32,
+        run: Run,
+    ) -> Result<impl FnOnce(T) -> Value + Send + use<T, Run, Runs>>
+    where
+        T: Send + 'static,
+        Run: FnOnce(T) -> Runs + Send + 'static,
+        Runs: Future<Output = ()> + Send,
+    {
+        let (opened, source) = tokio::sync::oneshot::channel();
         let listening = started(runtime())?.spawn(async move {
-            if let Ok(responder) = responder.await {
-                listen::respond(number, responder, asked, port).await;
+            if let Ok(source) = source.await {
+                run(source).await;
             }
         });
         self.responders.lock().insert(number, listening.abort_handle());
-        self.with_node(call, async move |node| match node.respond(&channel) {
-            Ok(responder) => {
-                // It was ended before it began.
-                let _ended = opened.send(responder);
-                Value::Null
-            }
-            Err(error) => listen::failed(&error),
+        Ok(move |source| {
+            // It was ended before it began.
+            let _ended = opened.send(source);
+            Value::Null
         })
     }
 
@@ -195,7 +213,7 @@ impl NativeNode {
     }
 
     /// Does something with the node once it is there, and tells what it comes to.
-    fn with_node<Does: Future<Output = Value> + Send + 'static>(
+    pub(crate) fn with_node<Does: Future<Output = Value> + Send + 'static>(
         &self,
         call: u32,
         does: impl FnOnce(Node) -> Does + Send + 'static,

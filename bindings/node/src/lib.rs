@@ -5,6 +5,7 @@
 //! its event loop alive.
 
 mod call;
+mod claims;
 pub mod classes;
 mod lane;
 mod listen;
@@ -13,4 +14,5 @@ mod log;
 mod options;
 mod port;
 mod runtime;
+mod streams;
 mod value;

@@ -19,6 +19,7 @@ pub(crate) enum Listing {
     Insert(String),
     Persist(String),
     Remove(String),
+    RemoveOf { room: String, process: String },
     Cleanup(String),
     Clear,
 }
@@ -38,6 +39,7 @@ impl Listing {
             "insert" => Self::Insert(word()),
             "persist" => Self::Persist(word()),
             "remove" => Self::Remove(word()),
+            "removeOf" => Self::RemoveOf { room: word(), process: word() },
             "cleanup" => Self::Cleanup(word()),
             "clear" => Self::Clear,
             _ => return None,
@@ -69,6 +71,9 @@ impl Listing {
             Self::Insert(row) => Value::Boolean(driver.insert(&Row::parse(row)?).await?),
             Self::Persist(row) => Value::Boolean(driver.persist(&Row::parse(row)?).await?),
             Self::Remove(room) => Value::Boolean(driver.remove(&room).await?),
+            Self::RemoveOf { room, process } => {
+                Value::Boolean(driver.remove_of(&room, &process).await?)
+            }
             Self::Cleanup(process) => Value::number(driver.cleanup(&process).await?),
             Self::Clear => {
                 driver.clear().await?;

@@ -31,8 +31,10 @@ pub(crate) enum Kind {
     Lost = 3,
     /// Something that an application must know.
     Event = 4,
-    /// Somebody asks something of a responder.
+    /// Somebody asks something of a responder. Also a claim that has ended, and a vacant name.
     Request = 5,
+    /// A byte stream has come for a listener.
+    Stream = 6,
 }
 
 /// One item: what it is, the call, lane or listener it is for, and its content.

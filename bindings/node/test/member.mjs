@@ -7,6 +7,7 @@ const node = new Node(presence);
 const driver = new ClusterDriver(presence);
 const received = [];
 let counting;
+let held;
 
 const own = {
   listen: (topic) => presence.subscribe(topic, (data) => received.push([topic, data])).then(() => true),
@@ -37,6 +38,16 @@ const own = {
   persist: (room) => driver.persist(room),
   bind: (key, value) => node.bound.set(key, value),
   respond: (channel) => node.respond(channel, (payload) => `${payload} from ${process.pid}`).then(() => process.pid),
+  async hold(name, state) {
+    held = await node.claim(name);
+    await held.save(state);
+    return held.epoch;
+  },
+  async saveWhenLost() {
+    if (!held.lost.aborted) await new Promise((resolve) => held.lost.addEventListener("abort", resolve));
+    return held.save("late").catch((error) => error.code);
+  },
+  echo: () => node.listen("echo", (stream) => stream.on("error", () => {}).pipe(stream)).then(() => true),
   async shutdown() {
     presence.shutdown();
     await node.leave();

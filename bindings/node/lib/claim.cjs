@@ -1,0 +1,195 @@
+// A claim: the ownership of a name, with the state that its last owner saved.
+// Owns: the order of its calls, and telling of its loss. Does not own: who gets a name (the cluster). Invariant: of one claim, one
+// call is under way and one save waits at most; a later save takes the place of the one that waits.
+"use strict";
+
+const { QuorateError } = require("./error.cjs");
+
+/** @typedef {string | Uint8Array} Data */
+
+/**
+ * Refuses what is neither a string nor bytes, which would be saved as "[object Object]".
+ *
+ * @param {string} what
+ * @param {unknown} value
+ * @returns {Data}
+ */
+function data(what, value) {
+  if (typeof value === "string" || value instanceof Uint8Array) return value;
+  throw new TypeError(`${what} is a string or bytes, not ${value === null ? "null" : typeof value}`);
+}
+
+/**
+ * Asks the addon. A platform without one has no cluster, and so neither claims nor streams.
+ *
+ * @param {any} shared
+ * @param {string} method
+ * @param {unknown[]} words
+ * @returns {Promise<any>}
+ */
+function ask(shared, method, ...words) {
+  if (!shared.native[method]) return Promise.reject(new QuorateError("ERR", "claims and byte streams need the addon, which this platform lacks"));
+  return shared.ask((/** @type {number} */ call) => shared.native[method](call, ...words));
+}
+
+class Claim {
+  #shared;
+  #number;
+  #loss = new AbortController();
+  /** @type {Promise<unknown>} */
+  #last = Promise.resolve();
+  /** @type {{ state: Data, done: Promise<void> } | undefined} */
+  #waiting;
+  /** Whether a release or finish is under way or done. The end of the claim is no loss then. */
+  #isEnding = false;
+  #hasEnded = false;
+
+  /**
+   * @param {any} shared
+   * @param {number} number
+   * @param {Data} name
+   */
+  constructor(shared, number, name) {
+    this.#shared = shared;
+    this.#number = number;
+    this.name = name;
+    this.epoch = 0;
+    /** @type {Buffer | null} */
+    this.saved = null;
+    this.givenUp = false;
+    this.lost = this.#loss.signal;
+    shared.responders.set(number, () => {
+      shared.responders.delete(number);
+      this.#hasEnded = true;
+      if (!this.#isEnding) this.#lose();
+    });
+  }
+
+  /** @param {Data} state */
+  async save(state) {
+    state = copy(state);
+    if (this.#waiting) return Object.assign(this.#waiting, { state }).done;
+    /** @type {{ state: Data, done: Promise<void> }} */
+    const waiting = {
+      state,
+      done: this.#inTurn(() => {
+        if (this.#waiting === waiting) this.#waiting = undefined;
+        return this.#use("save", waiting.state);
+      }),
+    };
+    this.#waiting = waiting;
+    return waiting.done;
+  }
+
+  /** @param {Data} [state] */
+  async release(state) {
+    return this.#end("release", state === undefined ? undefined : copy(state));
+  }
+
+  async finish() {
+    return this.#end("finish", undefined);
+  }
+
+  /**
+   * @param {string} verb
+   * @param {Data | undefined} state
+   */
+  #end(verb, state) {
+    this.#waiting = undefined;
+    return this.#inTurn(async () => {
+      if (this.#isEnding) throw this.#error();
+      this.#isEnding = true;
+      try {
+        await this.#use(verb, state);
+      } catch (error) {
+        this.#isEnding = false;
+        if (this.#hasEnded) this.#lose();
+        throw error;
+      }
+    });
+  }
+
+  /** @param {() => Promise<void>} call */
+  #inTurn(call) {
+    const done = this.#last.then(call);
+    this.#last = done.catch(() => {});
+    return done;
+  }
+
+  /**
+   * @param {string} verb
+   * @param {Data | undefined} state
+   */
+  async #use(verb, state) {
+    if (await ask(this.#shared, "useClaim", this.#number, verb, state)) return;
+    this.#hasEnded = true;
+    if (!this.#isEnding) this.#lose();
+    throw this.#error();
+  }
+
+  #error() {
+    return new QuorateError("LOST", `the claim on '${this.name}' with epoch ${this.epoch} has ended; this had no effect`);
+  }
+
+  #lose() {
+    this.#loss.abort(this.#error());
+  }
+}
+
+/**
+ * A state that the caller cannot change while it waits.
+ *
+ * @param {unknown} state
+ */
+function copy(state) {
+  const checked = data("a state", state);
+  return typeof checked === "string" ? checked : Buffer.from(checked);
+}
+
+/**
+ * Claims a name; gives null if it has an owner.
+ *
+ * @param {any} shared
+ * @param {Data} name
+ * @param {number | undefined} keepMs
+ */
+async function claim(shared, name, keepMs) {
+  data("a name", name);
+  if (keepMs !== undefined && !(Number.isSafeInteger(keepMs) && keepMs >= 0)) throw new RangeError(`keepMs is a whole number from 0, not ${keepMs}`);
+  const number = shared.next();
+  // Made first, because its end can be told before the answer.
+  const made = new Claim(shared, number, name);
+  let granted;
+  try {
+    granted = await ask(shared, "claim", name, keepMs, number);
+  } finally {
+    if (!granted) shared.responders.delete(number);
+  }
+  if (!granted) return null;
+  [made.epoch, made.saved, made.givenUp] = granted;
+  return made;
+}
+
+/**
+ * Has the addon call `listener` until the function that this gives is called.
+ *
+ * @param {any} shared
+ * @param {"vacant" | "listen"} method
+ * @param {Data} name
+ * @param {(...values: any[]) => void} listener
+ */
+async function follow(shared, method, name, listener) {
+  const number = shared.next();
+  const end = () => {
+    shared.responders.delete(number);
+    shared.native.endRespond(number);
+  };
+  shared.responders.set(number, listener);
+  await ask(shared, method, name, number).catch((error) => {
+    end();
+    throw error;
+  });
+  return end;
+}
+
+module.exports = { ask, claim, data, follow };

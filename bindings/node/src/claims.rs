@@ -1,0 +1,130 @@
+//! Claims, as JavaScript asks for them.
+//!
+//! Owns the claims that JavaScript holds, by their numbers. `lib/claim.cjs` keeps the calls of one claim in order. Invariant: a claim
+//! stays here until it ends, whether or not JavaScript still refers to it.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use napi::Result;
+use napi_derive::napi;
+use parking_lot::Mutex;
+use quorate::node::{Claim, ClaimError};
+
+use crate::classes::{NativeNode, Word, bytes};
+use crate::port::{Item, Kind};
+use crate::value::{Failure, Value};
+
+/// The claims that JavaScript holds.
+pub(crate) type Claims = Arc<Mutex<BTreeMap<u32, Arc<Claim>>>>;
+
+fn failed(error: &impl ToString) -> Value {
+    Value::Error(Failure::coded(error.to_string()))
+}
+
+#[napi]
+#[expect(clippy::missing_errors_doc, reason = "all fail when there are no threads for them")]
+impl NativeNode {
+    /// Claims a name. Gives null, or the epoch, the saved state and whether one was given up. Its end is told under `number`.
+    #[napi]
+    pub fn claim(&self, call: u32, name: Word, keep_ms: Option<i64>, number: u32) -> Result<()> {
+        let keep = keep_ms.map_or(Claim::KEEP, |ms| Duration::from_millis(ms.unsigned_abs()));
+        let (name, claims, port) = (bytes(name), Arc::clone(&self.claims), Arc::clone(&self.port));
+        self.with_node(call, async move |node| {
+            node.ready().await;
+            let claim = match node.claim_keeping(&name, keep).await {
+                Ok(Some(claim)) => claim,
+                Ok(None) => return Value::Null,
+                Err(error) => return failed(&error),
+            };
+            let epoch = Value::Number(claim.epoch().cast_signed());
+            let saved = claim.saved().cloned().map_or(Value::Null, Value::Bytes);
+            let value = Value::Array(vec![epoch, saved, Value::Boolean(claim.is_given_up())]);
+            let lost = claim.lost();
+            claims.lock().insert(number, Arc::new(claim));
+            tokio::spawn(async move {
+                lost.await;
+                claims.lock().remove(&number);
+                port.put([Item {
+                    kind: Kind::Request,
+                    to: number,
+                    value: Value::Array(Vec::new()),
+                }]);
+            });
+            value
+        })
+    }
+
+    /// Saves a state, releases the claim, or finishes it. Gives false if the claim has ended.
+    #[napi]
+    pub fn use_claim(
+        &self,
+        call: u32,
+        number: u32,
+        verb: String,
+        state: Option<Word>,
+    ) -> Result<()> {
+        let (claim, state) = (self.claims.lock().get(&number).cloned(), state.map(bytes));
+        self.with_node(call, async move |_| {
+            let Some(claim) = claim else { return Value::Boolean(false) };
+            let done = match verb.as_str() {
+                "save" => claim.save(state.unwrap_or_default()).await,
+                "release" => claim.release(state).await,
+                "finish" => claim.finish().await,
+                _ => return failed(&format!("ERR a claim has no '{verb}'")),
+            };
+            match done {
+                Ok(()) => Value::Boolean(true),
+                Err(ClaimError::Lost { .. }) => Value::Boolean(false),
+                Err(error) => failed(&error),
+            }
+        })
+    }
+
+    /// Gives null, or the node that owns a name, that node's name, and the epoch.
+    #[napi]
+    pub fn owner(&self, call: u32, name: Word) -> Result<()> {
+        let name = bytes(name);
+        self.with_node(call, async move |node| {
+            node.ready().await;
+            match node.owner(&name).await {
+                Ok(Some(owner)) => Value::Array(vec![
+                    Value::text(owner.node.to_string()),
+                    Value::text(owner.name),
+                    Value::Number(owner.epoch.cast_signed()),
+                ]),
+                Ok(None) => Value::Null,
+                Err(error) => failed(&error),
+            }
+        })
+    }
+
+    /// Gives what was saved last for a name, or null.
+    #[napi]
+    pub fn saved(&self, call: u32, name: Word) -> Result<()> {
+        let name = bytes(name);
+        self.with_node(call, async move |node| {
+            node.ready().await;
+            let saved = node.saved(&name).await;
+            saved.map_or_else(|error| failed(&error), |it| it.map_or(Value::Null, Value::Bytes))
+        })
+    }
+
+    /// Tells of vacant names under `number`, until `end_respond`.
+    #[napi]
+    pub fn vacant(&self, call: u32, prefix: Word, number: u32) -> Result<()> {
+        let (prefix, port) = (bytes(prefix), Arc::clone(&self.port));
+        let begin = self.task(number, async move |mut vacant: quorate::node::Vacant| {
+            while let Some(name) = vacant.next().await {
+                let value = Value::Array(vec![Value::Text(name)]);
+                port.put([Item { kind: Kind::Request, to: number, value }]);
+                port.room().await;
+            }
+        })?;
+        self.with_node(call, async move |node| {
+            node.ready().await;
+            begin(node.vacant(&prefix))
+        })
+    }
+}

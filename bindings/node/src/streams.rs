@@ -1,0 +1,163 @@
+//! Byte streams between nodes, as JavaScript uses them.
+//!
+//! Owns the streams that JavaScript holds, by their numbers. Invariant: bytes are read only when JavaScript asks for them, so a slow
+//! reader holds up the writer on the other node.
+
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::io;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+
+use bytes::{Buf, Bytes};
+use napi::Result;
+use napi::bindgen_prelude::Buffer;
+use napi_derive::napi;
+use parking_lot::Mutex;
+use quorate::ids::NodeId;
+use quorate::tunnel::{ByteStream, Error, Listener};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::sync::watch;
+
+use crate::classes::{NativeNode, Word, bytes, started};
+use crate::port::{Item, Kind};
+use crate::runtime::runtime;
+use crate::value::{Failure, Value};
+
+/// The most bytes of one read.
+const READ_MAX: usize = 16 * 1024;
+
+type Shared = Arc<Mutex<ByteStream>>;
+
+/// The last number that was given, and each stream with what ends its calls by being dropped.
+#[derive(Default)]
+pub(crate) struct Streams(Mutex<(i64, BTreeMap<i64, (Shared, watch::Sender<()>)>)>);
+
+impl Streams {
+    /// Keeps a stream. Gives its number and the node at its other end.
+    fn add(&self, stream: ByteStream) -> Value {
+        let (peer, (last, open)) = (stream.peer().to_string(), &mut *self.0.lock());
+        *last += 1;
+        open.insert(*last, (Arc::new(Mutex::new(stream)), watch::Sender::new(())));
+        Value::Array(vec![Value::Number(*last), Value::text(peer)])
+    }
+
+    fn get(&self, number: i64) -> Option<(Shared, watch::Receiver<()>)> {
+        let streams = self.0.lock();
+        streams.1.get(&number).map(|(stream, open)| (Arc::clone(stream), open.subscribe()))
+    }
+}
+
+fn failed(error: &Error) -> Value {
+    let code = if matches!(error, Error::Refused(_)) { "REFUSED" } else { "UNREACHABLE" };
+    Value::Error(Failure::new(code, error.to_string()))
+}
+
+fn read(stream: Pin<&mut ByteStream>, context: &mut Context<'_>) -> Poll<io::Result<Value>> {
+    let mut space = [std::mem::MaybeUninit::uninit(); READ_MAX];
+    let mut read = ReadBuf::uninit(&mut space);
+    stream.poll_read(context, &mut read).map_ok(|()| match read.filled() {
+        [] => Value::Null,
+        bytes => Value::Bytes(Bytes::copy_from_slice(bytes)),
+    })
+}
+
+#[napi]
+#[expect(clippy::missing_errors_doc, reason = "all fail when there are no threads for them")]
+impl NativeNode {
+    /// Tells under `number` of the streams that come for a service, until `end_respond`.
+    #[napi]
+    pub fn listen(&self, call: u32, service: Word, number: u32) -> Result<()> {
+        let (service, port) = (bytes(service), Arc::clone(&self.port));
+        let streams = Arc::clone(&self.streams);
+        let begin = self.task(number, async move |mut listener: Listener| {
+            while let Some(stream) = listener.accept().await {
+                port.put([Item { kind: Kind::Stream, to: number, value: streams.add(stream) }]);
+                port.room().await;
+            }
+        })?;
+        self.with_node(call, async move |node| {
+            node.listen(&service).map_or_else(|error| failed(&error), begin)
+        })
+    }
+
+    /// Opens a stream to a service of a node.
+    #[napi]
+    pub fn connect(&self, call: u32, to: String, service: Word) -> Result<()> {
+        let (service, streams) = (bytes(service), Arc::clone(&self.streams));
+        self.with_node(call, async move |node| {
+            node.ready().await;
+            let to = to.parse::<NodeId>().map_err(|error| Error::Refused(error.to_string()));
+            let connected = async { node.connect(to?, &service).await }.await;
+            connected.map_or_else(|error| failed(&error), |stream| streams.add(stream))
+        })
+    }
+
+    /// Gives the next bytes, or null at the end.
+    #[napi]
+    pub fn read_stream(&self, call: u32, number: i64) -> Result<()> {
+        self.with_stream(call, number, read)
+    }
+
+    /// Writes what the stream takes at once, and gives how many bytes that is. An error shows in `write_stream`.
+    #[napi]
+    pub fn try_write_stream(&self, number: i64, bytes: Buffer) -> u32 {
+        let Some((stream, _)) = self.streams.get(number) else { return 0 };
+        let context = &mut Context::from_waker(Waker::noop());
+        let written = Pin::new(&mut *stream.lock()).poll_write(context, &bytes);
+        if let Poll::Ready(Ok(count)) = written { u32::try_from(count).unwrap_or(0) } else { 0 }
+    }
+
+    /// Writes all the bytes.
+    #[napi]
+    pub fn write_stream(&self, call: u32, number: i64, bytes: Buffer) -> Result<()> {
+        let mut left = Bytes::copy_from_slice(&bytes);
+        self.with_stream(call, number, move |mut stream, context| {
+            while !left.is_empty() {
+                left.advance(std::task::ready!(stream.as_mut().poll_write(context, &left))?);
+            }
+            Poll::Ready(Ok(Value::Null))
+        })
+    }
+
+    /// Sends the end behind what was written.
+    #[napi]
+    pub fn end_stream(&self, call: u32, number: i64) -> Result<()> {
+        self.with_stream(call, number, |stream, context| {
+            stream.poll_shutdown(context).map_ok(|()| Value::Null)
+        })
+    }
+
+    /// Closes a stream. Its calls give null.
+    #[napi]
+    pub fn close_stream(&self, number: i64) {
+        self.streams.0.lock().1.remove(&number);
+    }
+
+    fn with_stream(
+        &self,
+        call: u32,
+        number: i64,
+        mut poll: impl FnMut(Pin<&mut ByteStream>, &mut Context<'_>) -> Poll<io::Result<Value>>
+        + Send
+        + 'static,
+    ) -> Result<()> {
+        let (found, port) = (self.streams.get(number), Arc::clone(&self.port));
+        started(runtime())?.spawn(async move {
+            let Some((stream, mut open)) = found else { return port.answer(call, Value::Null) };
+            let done = tokio::select! {
+                biased;
+                done = poll_fn(|context| poll(Pin::new(&mut *stream.lock()), context)) => done,
+                _closed = open.changed() => Ok(Value::Null),
+            };
+            let broken = |error: io::Error| {
+                let is_closed = error.kind() == io::ErrorKind::BrokenPipe;
+                let code = if is_closed { "EPIPE" } else { "ECONNRESET" };
+                Value::Error(Failure::new(code, error.to_string()))
+            };
+            port.answer(call, done.unwrap_or_else(broken));
+        });
+        Ok(())
+    }
+}
