@@ -1,0 +1,8 @@
+// `quorate/colyseus` for CommonJS.
+// Owns: which Colyseus is used. Does not own: anything behind the names.
+"use strict";
+
+const [core, schema, about] = ["@colyseus/core", "@colyseus/schema", "@colyseus/core/package.json"].map((name) => require(name));
+const { attach, movable, save } = require("./lib/colyseus/index.cjs").make(core, schema, about.version);
+
+module.exports = { attach, movable, save };

@@ -1,0 +1,10 @@
+// `quorate/colyseus` for ESM.
+// Owns: which Colyseus is used. Does not own: anything behind the names.
+import { createRequire } from "node:module";
+// @ts-ignore: the game installs it
+import * as core from "@colyseus/core";
+// @ts-ignore: the game installs it
+import * as schema from "@colyseus/schema";
+import { make } from "./lib/colyseus/index.cjs";
+
+export const { attach, movable, save } = make(core, schema, createRequire(import.meta.url)("@colyseus/core/package.json").version);
