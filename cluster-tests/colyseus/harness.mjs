@@ -55,14 +55,16 @@ export async function until(check) {
 const children = new Set();
 process.once("exit", () => children.forEach((child) => child.kill("SIGKILL")));
 
-/** A game process at a place (see `place.mjs`). */
+/** A game process at a place (see `place.mjs`). The place may name another `file`, and words that `enter` a namespace. */
 export async function start(place) {
-  const child = fork(fileURLToPath(new URL("game.mjs", import.meta.url)), [JSON.stringify(place)], {
+  const child = fork(fileURLToPath(new URL(place.file ?? "game.mjs", import.meta.url)), [JSON.stringify(place)], {
+    ...(place.enter && { execPath: place.enter[0], execArgv: [...place.enter.slice(1), process.execPath] }),
     stdio: ["ignore", "pipe", "pipe", "ipc"],
   });
   let output = "";
   for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (output += text));
   const waiting = new Map();
+  child.once("exit", () => waiting.forEach(({ fail }) => place.file && fail(new Error("the game process has ended"))));
   let asked = 0;
   const ended = new Promise((resolve) => child.once("exit", (code, signal) => resolve({ code, signal })));
   ended.then(() => children.delete(child));

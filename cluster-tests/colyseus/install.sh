@@ -4,6 +4,9 @@ source "$root/cluster-tests/install-node.sh"
 
 install_colyseus() { # install_colyseus <0.16|0.17|0.18>: makes it the current folder
   local here=$root/cluster-tests/colyseus cache=${CARGO_TARGET_DIR:-$root/target}/colyseus/$1
-  install_node "$cache" "$here/packages/$1.json" "$here"/*.mjs
+  install_node "$cache" "$here/packages/$1.json" "$here"/*.mjs "$root/cluster-tests/page/browser.mjs"
   cd "$cache" || exit 1
+  # A copy, so that `quorate/colyseus` finds the Colyseus of this folder.
+  rm -rf node_modules/quorate && mkdir node_modules/quorate || exit 1
+  cp -r "$root"/bindings/node/{package.json,*.?js,lib} node_modules/quorate/ || exit 1
 }

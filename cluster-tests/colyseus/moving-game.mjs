@@ -1,0 +1,183 @@
+// One game process whose rooms move, with something of everything in their state.
+// Owns: the game, and a line in `place.journal` for each claim and each acknowledged save. Does not own: checks. Invariant: the game
+// uses only what docs/moving-rooms.md describes.
+import { appendFileSync } from "node:fs";
+import { Room, Server, matchMaker } from "@colyseus/core";
+import { ArraySchema, MapSchema, Schema, SetSchema, StateView, type, view } from "@colyseus/schema";
+import { WebSocketTransport } from "@colyseus/ws-transport";
+import { ClusterDriver, ClusterPresence, Node } from "quorate";
+import { attach, movable, save } from "quorate/colyseus";
+
+const place = JSON.parse(process.argv[2]);
+const presence = new ClusterPresence(place.cluster);
+const node = new Node(presence);
+
+function fields(Class, types) {
+  for (const [name, kind] of Object.entries(types)) type(kind)(Class.prototype, name);
+  return Class;
+}
+const Spot = fields(class extends Schema {}, { x: "number", y: "number" });
+const Item = fields(class extends Schema {}, { name: "string" });
+const Sword = fields(class extends Item {}, { edge: "number" });
+const Player = fields(class extends Schema {}, { moves: "number", spot: Spot, items: [Item], hand: "string", plan: "string" });
+view()(Player.prototype, "hand");
+view(2)(Player.prototype, "plan");
+const State = fields(class extends Schema {}, {
+  ...(place.isNextSchema && { title: "string" }),
+  tick: "number",
+  players: { map: Player },
+  shots: { map: Spot },
+  log: ["number"],
+  marks: { set: "number" },
+  first: Spot,
+  weather: "string",
+  filler: ["string"],
+});
+
+class Game extends Room {
+  maxClients = 4;
+  isStill = false;
+  secret = Math.random();
+  drops = 0;
+
+  async onCreate(options, { restored } = {}) {
+    if (restored && options.poison) throw new Error("poisoned");
+    this.options = options;
+    const filler = Array.from({ length: options.filler ?? 0 }, (_, at) => `${at}`.padEnd(100, "x"));
+    const collections = { players: new MapSchema(), shots: new MapSchema(), log: new ArraySchema(), marks: new SetSchema() };
+    this.state = new State().assign({ tick: 0, ...collections, filler: new ArraySchema(...filler) });
+    this.autoDispose = !options.stays;
+    if (options.tickMs) this.clock.setInterval(() => this.isStill || this.tick(), options.tickMs);
+    this.onMessage("move", (client) => client.send("moved", ++this.state.players.get(client.sessionId).moves));
+    this.onMessage("echo", (client, text) => client.send("echo", text));
+    this.onMessage("ask", async (client, [id, method, ...words]) => client.send("answer", [id, await this[method](client, ...words)]));
+  }
+
+  /** Things come and go in each kind of collection. The client of 0.17 cannot follow a set over a reconnection. */
+  tick() {
+    const { state } = this;
+    const tick = ++state.tick;
+    state.shots.set(`s${tick}`, new Spot().assign({ x: tick, y: 0 }));
+    if (tick > 3) state.shots.delete(`s${tick - 3}`);
+    state.log.push(tick);
+    if (state.log.length > 3) state.log.shift();
+    if (process.env.QUORATE_TEST_COLYSEUS !== "0.17") {
+      state.marks.add(tick);
+      state.marks.delete(tick - 3);
+    }
+    state.weather = tick % 2 ? "rain" : undefined;
+  }
+
+  onAuth(_client, _options, { ip }) {
+    return { ip };
+  }
+
+  onJoin(client, { name }) {
+    const items = new ArraySchema(new Item().assign({ name: "rope" }), new Sword().assign({ name, edge: 3 }));
+    const player = new Player().assign({ moves: 0, spot: new Spot().assign({ x: 1, y: 2 }), items, hand: `hand of ${name}`, plan: `plan of ${name}` });
+    this.state.players.set(client.sessionId, player);
+    this.state.first ??= player.spot;
+    client.userData = { name };
+    client.view = new StateView();
+    client.view.add(player);
+    if (name === "spy") client.view.add(player, 2);
+  }
+
+  onDrop() {
+    this.drops++;
+  }
+
+  async onLeave(client) {
+    this.state.players.delete(client.sessionId);
+    await presence.hincrby("left", client.sessionId, 1);
+  }
+
+  async onDispose() {
+    await presence.hincrby("disposed", this.roomId, 1);
+  }
+
+  onCacheRoom() {
+    return { secret: this.secret, isStill: this.isStill };
+  }
+
+  onRestoreRoom(cached) {
+    Object.assign(this, cached);
+  }
+
+  /** Stops the ticks, and tells what the server has. */
+  truth(client, isStill = true) {
+    this.isStill = isStill;
+    const { secret, drops, options, locked, metadata } = this;
+    return { state: this.state.toJSON(), pid: process.pid, auth: client.auth, userData: client.userData, secret, drops, options, locked, metadata };
+  }
+
+  ping() {}
+
+  end() {
+    this.disconnect(4321);
+  }
+
+  async close(_client, metadata) {
+    await this.lock();
+    await this.setMetadata(metadata);
+  }
+
+  save() {
+    return save(this);
+  }
+}
+
+/** A room that does not move. */
+class Plain extends Room {
+  onCreate() {
+    this.onMessage("ask", (client, [id]) => client.send("answer", [id, { pid: process.pid }]));
+    this.onMessage("echo", (client, text) => client.send("echo", text));
+  }
+}
+
+let saves = 0;
+{
+  const now = () => Number(process.hrtime.bigint() / 1000n);
+  const note = (what, claim, at) => place.journal && appendFileSync(place.journal, `${JSON.stringify([what, claim.name, claim.epoch, process.pid, at])}\n`);
+  const { claim } = Node.prototype;
+  Node.prototype.claim = async function (...words) {
+    const made = await claim.apply(this, words);
+    if (!made) return made;
+    note("claimed", made, now());
+    const { save } = made;
+    made.save = async (bytes) => {
+      const sent = now();
+      await save.call(made, bytes);
+      saves++;
+      note("saved", made, sent);
+    };
+    return made;
+  };
+}
+
+const server = new Server({ greet: false, transport: new WebSocketTransport(), presence, driver: new ClusterDriver(presence) });
+server.define("game", movable(Game, { state: State, saveEveryMs: place.saveEveryMs, reconnectSeconds: place.reconnectSeconds }));
+server.define("plain", Plain);
+attach(server);
+await server.listen(0, place.ip);
+
+const methods = {
+  status: () => node.status(),
+  rooms: () => matchMaker.query({}),
+  counts: () => ({ ...matchMaker.stats.local }),
+  hash: (key) => presence.hgetall(key),
+  create: (name, options) => matchMaker.handleCreateRoom(name, options),
+  reserve: (roomId, options) => matchMaker.joinById(roomId, options),
+  saves: () => saves,
+  saved: async (roomId) => (await node.saved(`room:${roomId}`))?.length ?? null,
+  exit: () => process.exit(0),
+};
+process.on("message", async ({ id, method, args }) => {
+  try {
+    process.send({ id, result: await methods[method](...args) });
+  } catch (error) {
+    process.send({ id, error: String(error) });
+  }
+});
+process.on("disconnect", () => process.exit(1));
+process.send({ ready: `ws://${place.ip}:${server.transport.server.address().port}`, processId: matchMaker.processId });
