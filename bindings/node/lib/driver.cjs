@@ -9,6 +9,7 @@
  *
  * @typedef {object} Handle
  * @property {() => Promise<void>} ready resolves when the node is in sync and serves
+ * @property {import("./bookkeeping.cjs").Bookkeeping} books
  * @property {(roomId: string) => Promise<boolean>} driverHas
  * @property {(conditions: string, sort: string) => Promise<string>} driverQuery rows as one JSON array, in order; `conditions` is a
  *   JSON object, `sort` a JSON array of `[field, 1 | -1]`
@@ -110,7 +111,8 @@ class ClusterDriver {
   async persist(room, _create = false) {
     // A room that lost its id to another process' insert has no row to write or remove any more.
     if (!room.roomId) return false;
-    await this.handle.driverPersist(`${room.roomId}`, JSON.stringify(room));
+    const written = this.handle.driverPersist(`${room.roomId}`, JSON.stringify(room));
+    await this.handle.books.keep(`room ${room.roomId}`, written, undefined, () => this.persist(room));
     return true;
   }
 
@@ -120,7 +122,7 @@ class ClusterDriver {
   }
 
   async remove(roomId) {
-    return roomId === undefined ? false : this.handle.driverRemove(`${roomId}`);
+    return roomId === undefined ? false : remove(this.handle, `${roomId}`);
   }
 
   async cleanup(processId) {
@@ -128,6 +130,7 @@ class ClusterDriver {
   }
 
   async clear() {
+    this.handle.books.forget();
     await this.handle.driverClear();
   }
 
@@ -162,6 +165,9 @@ class ClusterDriver {
 /** Whether a row meets a condition that asks for `undefined`: Colyseus 0.16 does not mind whether the field is there. */
 const isUndefined = (row, name) => row[name] === undefined && (row instanceof RoomData || Object.hasOwn(row, name));
 
+/** Removes a row, if need be after an outage. */
+const remove = (handle, roomId) => handle.books.keep(`room ${roomId}`, handle.driverRemove(roomId), false, () => remove(handle, roomId));
+
 /** Applies `$set` and `$inc` to the caller's own row, which is what is then written, whole. */
 function apply(room, { $set = {}, $inc = {} } = {}) {
   Object.assign(room, $set);
@@ -191,7 +197,8 @@ class RoomData {
 
   async save() {
     if (this.removed || !this.roomId) return;
-    await this.handle.driverPersist(this.roomId, JSON.stringify({ ...this }));
+    const written = this.handle.driverPersist(this.roomId, JSON.stringify({ ...this }));
+    await this.handle.books.keep(`room ${this.roomId}`, written, undefined, () => this.save());
   }
 
   updateOne(operations) {
@@ -202,7 +209,7 @@ class RoomData {
   remove() {
     if (!this.roomId) return undefined;
     this.removed = true;
-    return this.handle.driverRemove(this.roomId).then(Number);
+    return remove(this.handle, this.roomId).then(Number);
   }
 }
 

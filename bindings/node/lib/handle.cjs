@@ -3,6 +3,8 @@
 // handle take effect in the order in which they were made, awaited or not.
 "use strict";
 
+const { Bookkeeping } = require("./bookkeeping.cjs");
+
 /** How a command is to be done: the bits of `Manner` in `src/call.rs`. */
 const BUFFERS = 1;
 const BOUND = 2;
@@ -24,6 +26,7 @@ class Handle {
     this.number = shared.next();
     this.lane = shared.native.lane(this.number, hasBuffers);
     this.driverLane = undefined;
+    this.books = new Bookkeeping();
     this.onMessage = () => {};
     this.onLost = () => {};
     shared.handles.add(this);

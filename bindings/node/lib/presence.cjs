@@ -5,9 +5,13 @@
 "use strict";
 
 const { EventEmitter } = require("node:events");
+const { isOutage } = require("./bookkeeping.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { Lobby, LOBBY } = require("./lobby.cjs");
 const { open } = require("./shared.cjs");
+
+/** The hash in which Colyseus counts the rooms of each process, and how those begin in which it counts joins under way. */
+const [ROOM_COUNTS, JOIN_COUNTS] = ["roomcount", "ch:"];
 
 /** RedisPresence hands `resolve` to Redis as the callback: these calls never reject, they resolve with the error. */
 const settled = (promise) =>
@@ -117,7 +121,8 @@ class ClusterPresence extends Leaderboard {
 
   hset(key, field, value) {
     // An `await` here would keep the value in memory until the answer comes.
-    return this.handle.command(["HSET", key, field, value]).then((count) => count > 0);
+    const written = this.handle.command(["HSET", key, field, value]).then((count) => count > 0);
+    return key === ROOM_COUNTS ? this.handle.books.keep(`count ${field}`, written, false, () => this.hset(key, field, value)) : written;
   }
 
   hincrby(key, field, value) {
@@ -125,10 +130,12 @@ class ClusterPresence extends Leaderboard {
   }
 
   async hincrbyex(key, field, value, expireInSeconds) {
-    const [sum] = await this.handle.transaction([
+    const written = this.handle.transaction([
       ["HINCRBY", key, field, value],
       ["EXPIRE", key, expireInSeconds],
     ]);
+    // Colyseus would not catch the error. Its next step fails too, and refuses the join.
+    const [sum] = await written.catch((error) => (isOutage(error) && `${key}`.startsWith(JOIN_COUNTS) ? [] : Promise.reject(error)));
     // An increment that failed is told by no value, as with Redis.
     return typeof sum === "number" ? sum : undefined;
   }
@@ -142,7 +149,8 @@ class ClusterPresence extends Leaderboard {
   }
 
   async hdel(key, field) {
-    return (await this.handle.command(["HDEL", key, field])) > 0;
+    const written = this.handle.command(["HDEL", key, field]).then((count) => count > 0);
+    return key === ROOM_COUNTS ? this.handle.books.keep(`count ${field}`, written, false, () => this.hdel(key, field)) : written;
   }
 
   hlen(key) {
