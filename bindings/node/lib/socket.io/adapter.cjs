@@ -1,0 +1,308 @@
+// The adapter of one namespace. Socket.IO's `ClusterAdapter` acts on the messages of other servers; this class sends them.
+// Owns: which channels a message takes, and what a join waits for. Does not own: the way of messages (`fleet.cjs`).
+// Invariants: every operation acts on the local sockets before it returns; a room with a member here has a subscription.
+"use strict";
+
+const { Adapter, ClusterAdapter, MessageType } = require("socket.io-adapter");
+const { QuorateError } = require("../error.cjs");
+
+if (!MessageType) throw new Error("quorate/socket.io needs socket.io-adapter 2.5.4 or later: run `npm update socket.io-adapter`");
+
+const { holdBack } = require("./hold.cjs");
+const { isRecoverable, offsetOf } = require("./log.cjs");
+const { Online } = require("./online.cjs");
+const { Sessions } = require("./sessions.cjs");
+const { nameOf } = require("./wire.cjs");
+
+/** A message is sent once for each of its rooms. With more rooms than this, it goes to the whole namespace. */
+const ROOMS_MAX = 16;
+/** How long `socketsJoin` waits for a process whose event loop stands still. */
+const JOIN_TIMEOUT_MS = 60_000;
+
+/** Acts on the local sockets alone. */
+const local = Adapter.prototype;
+
+/** @typedef {import("socket.io-adapter").BroadcastOptions} Options */
+/** @typedef {import("./fleet.cjs").Message} Message */
+
+/** @param {Options} opts */
+const plain = ({ rooms, except, flags }) => ({ rooms: [...rooms], except: [...(except ?? [])], flags });
+
+class QuorateAdapter extends ClusterAdapter {
+  /** @param {import("socket.io").Namespace} nsp @param {import("./fleet.cjs").Fleet} fleet */
+  constructor(nsp, fleet) {
+    super(nsp);
+    this.fleet = fleet;
+    this.isClosed = false;
+    /** Rooms that other servers were told to join and may not listen to yet, with the number of such requests. @type {Map<string, number>} */
+    this.joining = new Map();
+    /** Sockets whose own room is subscribed to before they connect. @type {Set<string>} */
+    this.admitted = new Set();
+    /** @type {Set<string>} */
+    this.connected = new Set();
+    /** @type {Sessions | undefined} */
+    this.recovery = fleet.log && new Sessions(this, fleet.log);
+    this.online = fleet.settings.online ? new Online(fleet, nsp.name) : undefined;
+    this.channel = this.channelOf(undefined);
+    this.listening = fleet.channels.hold(this.channel);
+    fleet.adapters.set(nsp.name, this);
+    this.on("create-room", (room) => this.isClosed || fleet.channels.hold(this.channelOf(room)));
+    this.on("delete-room", (room) => this.isClosed || fleet.channels.release(this.channelOf(room)));
+    this.on("join-room", (room, id) => this.connected.has(id) && this.online?.set(id, String(room), true));
+    this.on("leave-room", (room, id) => this.connected.has(id) && this.online?.set(id, String(room), false));
+    // A dynamic namespace gets the middlewares of its parent after its adapter is made.
+    Promise.resolve().then(() => nsp.use((socket, next) => void (nsp.adapter === this ? this.admit(socket, next) : next())));
+  }
+
+  /** @param {unknown} room undefined for the whole namespace */
+  channelOf(room) {
+    return `${this.fleet.key}:to:${nameOf(this.nsp.name, room)}`;
+  }
+
+  /** @param {Iterable<string>} [rooms] */
+  channelsOf(rooms = []) {
+    const all = [...rooms];
+    if (all.length === 0 || all.length > ROOMS_MAX || all.some((room) => this.joining.has(room))) return [this.channel];
+    return all.map((room) => this.channelOf(room));
+  }
+
+  /** Resolves when broadcasts to these rooms arrive from every process. @param {Iterable<string>} rooms */
+  inEffect(rooms) {
+    return Promise.all([...rooms].map((room) => this.fleet.channels.held.get(this.channelOf(room))?.inEffect));
+  }
+
+  /** Lets a socket connect when it can miss no broadcast. @param {import("socket.io").Socket} socket @param {() => void} next */
+  async admit(socket, next) {
+    const { fleet } = this;
+    if (await fleet.whenStarted()) {
+      this.admitted.add(socket.id);
+      await Promise.all([fleet.channels.hold(this.channelOf(socket.id)), this.listening, this.inEffect(socket.rooms)]);
+    } else {
+      fleet.report("a client was turned away", new QuorateError("TRYAGAIN", "the node has not joined its cluster"));
+    }
+    // After an error of a middleware the client would not try again. After a close it does.
+    if (!this.admitted.has(socket.id) || fleet.isOver || this.isClosed) socket.conn.close();
+    // Socket.IO would clean up a closed dynamic namespace once more, and so remove its successor.
+    if (this.isClosed) this.delAll(socket.id);
+    else next();
+  }
+
+  /** Resolves when the socket gets every later broadcast, and never rejects. @param {string} id @param {Set<string>} rooms */
+  addAll(id, rooms) {
+    const socket = this.nsp.sockets.get(id);
+    // This comes first, because listeners of `join-room` may write to the client.
+    const inEffect = Promise.resolve().then(() => this.inEffect(rooms));
+    if (socket) holdBack(socket.conn, inEffect);
+    local.addAll.call(this, id, rooms);
+    if (socket && !this.connected.has(id)) {
+      this.connected.add(id);
+      // The client hears of its connection when the listeners of `connection` have run, and their joins are in effect.
+      holdBack(socket.conn, Promise.resolve().then(() => this.inEffect(socket.rooms)));
+      for (const room of this.online ? [undefined, ...[...socket.rooms].map(String)] : []) this.online?.set(id, room, true);
+      this.recovery?.connected(socket);
+    }
+    return this.settled(id, rooms, inEffect);
+  }
+
+  /** @param {string} id @param {string} room */
+  del(id, room) {
+    local.del.call(this, id, room);
+    return this.settled(id, [room]);
+  }
+
+  /** Waits for the writes that a change of a socket's rooms has caused. @param {string} id @param {Iterable<string>} rooms @param {Promise<unknown>} [more] */
+  async settled(id, rooms, more) {
+    await Promise.all([more, this.recovery?.changed(id), ...[...rooms].map((room) => this.online?.written(id, room))]);
+  }
+
+  /** @param {string} id */
+  delAll(id) {
+    local.delAll.call(this, id);
+    if (this.connected.delete(id)) this.online?.set(id, undefined, false);
+    if (this.admitted.delete(id)) this.fleet.channels.release(this.channelOf(id));
+    this.recovery?.left(id);
+  }
+
+  /** Sends to the other servers that have members in the rooms. Throws if it cannot be encoded. @param {number} type @param {any} data */
+  tell(type, data) {
+    if (!data.opts?.flags?.local) this.fleet.send(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data });
+  }
+
+  /** The same, and waits for their responses. @param {number} type @param {any} data @param {import("./requests.cjs").Request["take"]} take @param {number} [timeoutMs] */
+  ask(type, data, take, timeoutMs = data.opts?.flags?.timeout || this.fleet.settings.requestTimeoutMs) {
+    if (data.opts?.flags?.local) return Promise.resolve();
+    if (this.fleet.isOver) return Promise.reject(new QuorateError("STOPPED", "the adapter has stopped"));
+    return this.fleet.requests.ask(this.channelsOf(data.opts?.rooms), { type, nsp: this.nsp.name, data }, timeoutMs, take);
+  }
+
+  /** @param {any} message */
+  async doPublish(message) {
+    this.tell(message.type, message.data);
+    return "";
+  }
+
+  /** @param {string} uid @param {any} response */
+  async doPublishResponse(uid, { type, data }) {
+    try {
+      this.fleet.requests.respond(uid, type, data);
+    } catch (/** @type {any} */ error) {
+      this.fleet.requests.respond(uid, "failed", { requestId: data.requestId, reason: error.message });
+    }
+  }
+
+  /** Acts on a message of another server. @param {string} uid @param {number} seq @param {Message} message */
+  receive(uid, seq, message) {
+    const { type, data } = message;
+    const { log } = this.fleet;
+    if (type === "takeover") return this.recovery?.takenOver(data.sid, data.generation);
+    if (this.recovery && type === MessageType.BROADCAST && !message.isRequest && !data.opts.flags?.volatile) {
+      data.opts.except = data.opts.except.concat(this.recovery.haveSeen(uid, seq));
+    }
+    this.onMessage(/** @type {any} */ (Object.assign(message, { uid })), log && offsetOf(log.position));
+    if (type === MessageType.SOCKETS_JOIN) {
+      this.inEffect(data.rooms).then(() => this.fleet.requests.respond(uid, type, { requestId: seq }));
+    } else if (type === MessageType.BROADCAST && message.isRequest) {
+      this.expireAcks(data.packet.id, data.opts);
+    }
+  }
+
+  /** Forgets the callbacks for clients that do not acknowledge in time. @param {number} id @param {any} opts */
+  expireAcks(id, { rooms, flags }) {
+    /** @type {Array<Map<number, unknown>>} */
+    const waiting = [];
+    /** @type {any} */ (this).apply({ rooms: new Set(rooms) }, (/** @type {any} */ socket) => waiting.push(socket.acks));
+    if (waiting.length > 0) setTimeout(() => waiting.forEach((acks) => acks.delete(id)), flags?.timeout).unref();
+  }
+
+  /** Not `async`, so that `emit` throws what cannot be encoded. @param {any} packet @param {Options} opts @returns {any} */
+  broadcast(packet, opts) {
+    const { log } = this.fleet;
+    // With recovery, `socket.emit` comes here. Only that socket can acknowledge its packet.
+    if (packet.id === undefined) this.tell(MessageType.BROADCAST, { packet, opts: plain(opts) });
+    const hasOffset = log && isRecoverable(packet, opts.flags);
+    // A parent namespace gives one packet to all its children.
+    local.broadcast.call(this, { ...packet, data: hasOffset ? [...packet.data, offsetOf(log.position)] : packet.data }, opts);
+  }
+
+  /** @param {any} packet @param {Options} opts @param {(count: number) => void} countClients @param {(response: unknown) => void} ack */
+  broadcastWithAck(packet, opts, countClients, ack) {
+    // Socket.IO asks `serverCount` next, and waits for so many calls of `countClients`. They are made when all is known.
+    const servers = this.fleet.peers.size + 1;
+    /** How many acknowledgements each server still owes. @type {Map<string, number>} */
+    const owed = new Map();
+    let clients = 0;
+    const asked = this.ask(MessageType.BROADCAST, { packet, opts: plain(opts) }, ({ type, data }, uid) => {
+      const isAck = type === MessageType.BROADCAST_ACK;
+      const left = (owed.get(uid) ?? 0) + (isAck ? -1 : data.clientCount);
+      owed.set(uid, left);
+      if (isAck) {
+        clients += 1;
+        ack(data.packet);
+      }
+      return left === 0;
+    });
+    local.broadcastWithAck.call(this, packet, opts, (count) => (clients += count), ack);
+    const finish = () => Array.from({ length: servers }, (_, at) => countClients(at === 0 ? clients : 0));
+    // Socket.IO reports the timeout itself.
+    asked.then(finish, (error) => error.code === "TIMEOUT" || this.fleet.report("a broadcast will time out", error));
+  }
+
+  async serverCount() {
+    return this.fleet.peers.size + 1;
+  }
+
+  /** @param {Options} opts @param {string[]} rooms @returns {any} */
+  addSockets(opts, rooms) {
+    const asked = this.ask(MessageType.SOCKETS_JOIN, { opts: plain(opts), rooms }, () => true, JOIN_TIMEOUT_MS);
+    const joined = opts.flags?.local ? [] : [...rooms];
+    for (const room of joined) this.joining.set(room, (this.joining.get(room) ?? 0) + 1);
+    asked
+      .catch((error) => this.fleet.report("socketsJoin was not confirmed", error))
+      .then(() => {
+        for (const room of joined) {
+          const left = (this.joining.get(room) ?? 0) - 1;
+          if (left > 0) this.joining.set(room, left);
+          else this.joining.delete(room);
+        }
+      });
+    local.addSockets.call(this, opts, rooms);
+  }
+
+  /** @param {Options} opts @param {string[]} rooms @returns {any} */
+  delSockets(opts, rooms) {
+    this.tell(MessageType.SOCKETS_LEAVE, { opts: plain(opts), rooms });
+    local.delSockets.call(this, opts, rooms);
+  }
+
+  /** @param {Options} opts @param {boolean} close @returns {any} */
+  disconnectSockets(opts, close) {
+    this.tell(MessageType.DISCONNECT_SOCKETS, { opts: plain(opts), close });
+    local.disconnectSockets.call(this, opts, close);
+  }
+
+  /** @param {Options} opts */
+  async fetchSockets(opts) {
+    /** @type {any[][]} */
+    const remote = [];
+    const asked = this.ask(MessageType.FETCH_SOCKETS, { opts: plain(opts) }, ({ data }) => remote.push(data.sockets) > 0);
+    const [own] = await Promise.all([local.fetchSockets.call(this, opts), asked]);
+    return own.concat(remote.flat());
+  }
+
+  /** @param {any[]} packet @returns {any} */
+  serverSideEmit(packet) {
+    const ack = packet.at(-1);
+    if (typeof ack !== "function") return this.tell(MessageType.SERVER_SIDE_EMIT, { packet });
+    /** @type {unknown[]} */
+    const responses = [];
+    const asked = this.ask(MessageType.SERVER_SIDE_EMIT, { packet: packet.slice(0, -1) }, ({ data }) => responses.push(data.packet) > 0);
+    return void asked.then(() => ack(null, responses), (error) => ack(error, responses));
+  }
+
+  /** What `allSockets` gives: the ids on all servers. @param {Set<string>} rooms */
+  async sockets(rooms) {
+    return new Set((await this.fetchSockets({ rooms, flags: {} })).map(({ id }) => id));
+  }
+
+  /** Gives the sets with all changes of this server so far, if every server keeps them. */
+  async completeSets() {
+    if (!(await this.fleet.whenStarted())) throw new QuorateError("TRYAGAIN", "the adapter has not joined its cluster");
+    if (!this.online || [...this.fleet.peers.values()].some((peer) => !peer.online)) return undefined;
+    await this.fleet.writes.flush();
+    return this.online;
+  }
+
+  /** @param {string} [room] */
+  async members(room) {
+    return (await this.completeSets())?.members(room) ?? [...(await this.sockets(new Set(room === undefined ? [] : [room])))];
+  }
+
+  /** @param {string} [room] */
+  async size(room) {
+    return (await this.completeSets())?.size(room) ?? (await this.members(room)).length;
+  }
+
+  /** @param {{ sid: string }} session */
+  persistSession({ sid }) {
+    this.recovery?.persist(sid);
+  }
+
+  /** @param {string} pid @param {string} offset @returns {Promise<any>} */
+  async restoreSession(pid, offset) {
+    return this.recovery?.restore(pid, offset) ?? null;
+  }
+
+  /** The main namespace closes with its server. */
+  async close() {
+    const { fleet } = this;
+    if (!this.isClosed) {
+      this.isClosed = true;
+      this.recovery?.close();
+      for (const room of [undefined, ...this.rooms.keys()]) fleet.channels.release(this.channelOf(room));
+      if (this.nsp.name !== "/" && fleet.adapters.get(this.nsp.name) === this) fleet.adapters.delete(this.nsp.name);
+    }
+    if (this.nsp.name === "/") await fleet.close();
+  }
+}
+
+module.exports = { QuorateAdapter };

@@ -1,0 +1,154 @@
+// The channels of one server: what it subscribes to, and the messages that it sends and receives directly.
+// Owns: subscriptions, batches, and dropping copies. Does not own: what messages mean. Invariant: the messages of one sender arrive
+// in the order in which they were sent, over all channels, and each is delivered once.
+//
+// A payload is the sender's id, a letter for the kind, and one line for each message: its number, a space, its text.
+"use strict";
+
+const { setTimeout: sleep } = require("node:timers/promises");
+
+/** The length of a server's id. */
+const UID_LENGTH = 12;
+/** A request is counted and goes alone. A mirror repeats a message of the log for servers that do not read the log. */
+const Kind = { PLAIN: "m", REQUEST: "q", RESPONSE: "r", MIRROR: "l" };
+/** How many characters of messages to one channel share a payload, and how many payloads wait for the end of the turn. */
+const [BATCH_MAX, WAITING_MAX] = [64 * 1024, 256];
+/** For how many senders the last number is kept. */
+const SENDERS_MAX = 4096;
+const RETRY_MS = 100;
+
+/** @typedef {import("./fleet.cjs").Fleet} Fleet */
+/** @typedef {{ channel: string, kind: string, text: string, counted?: (count: Promise<number>) => void }} Payload */
+
+class Channels {
+  /** @param {Fleet} fleet */
+  constructor(fleet) {
+    /** @type {Fleet} */
+    this.fleet = fleet;
+    this.handle = fleet.handle;
+    /** @type {Map<string, { users: number, inEffect?: Promise<void> }>} */
+    this.held = new Map();
+    /** @type {Payload[]} */
+    this.waiting = [];
+    /** @type {Map<string, number>} */
+    this.last = new Map();
+    this.pattern = `${fleet.key}:to:*`;
+    /** Keeps a subscription free for the pattern. */
+    this.spare = `${fleet.key}:spare`;
+    /** Set once the pattern has taken the place of further subscriptions. @type {Promise<unknown> | undefined} */
+    this.everything = undefined;
+    this.isClosed = false;
+    this.handle.onMessage = /** @type {any} */ (this.receive.bind(this));
+    this.hold(this.spare);
+  }
+
+  /** Subscribes, or counts one more user. Resolves when it is in effect on all nodes, and never rejects. @param {string} channel */
+  hold(channel) {
+    const held = this.held.get(channel) ?? { users: 0 };
+    held.users += 1;
+    if (held.users === 1 && !this.isClosed) {
+      this.held.set(channel, held);
+      held.inEffect = this.insist(() => this.subscribe(channel), () => this.held.get(channel) === held);
+    }
+    return held.inEffect;
+  }
+
+  /** @param {string} channel */
+  release(channel) {
+    const held = this.held.get(channel);
+    if (!held || (held.users -= 1) > 0) return;
+    this.held.delete(channel);
+    this.insist(() => this.handle.unsubscribe(channel), () => !this.held.has(channel));
+  }
+
+  /** @param {string} channel */
+  async subscribe(channel) {
+    try {
+      if (!this.everything) return await this.handle.subscribe(channel);
+    } catch (/** @type {any} */ error) {
+      if (error.code !== "FULL") throw error;
+      if (!this.everything) {
+        this.fleet.report("this process has too many rooms, and now receives the broadcasts of all rooms", error);
+        const swap = () => Promise.all([this.handle.unsubscribe(this.spare), this.handle.subscribe(this.pattern, true)]);
+        this.everything = this.insist(swap, () => !this.isClosed);
+      }
+    }
+    return this.everything;
+  }
+
+  /**
+   * Repeats a call while the node is not ready or its queue is full.
+   *
+   * @param {() => Promise<unknown>} call @param {() => boolean} isWanted @returns {Promise<void>}
+   */
+  async insist(call, isWanted) {
+    do {
+      try {
+        return void (await call());
+      } catch (/** @type {any} */ error) {
+        if (error.code !== "TRYAGAIN" || this.fleet.isOver) return this.fleet.report("a subscription was not changed", error);
+        await sleep(RETRY_MS);
+      }
+    } while (isWanted());
+  }
+
+  /**
+   * Sends a line at the end of this turn of the event loop. `counted` is given how many subscriptions it reached.
+   *
+   * @param {string} channel @param {string} kind @param {string} line @param {Payload["counted"]} [counted]
+   */
+  send(channel, kind, line, counted) {
+    const last = this.waiting.at(-1);
+    if (last?.channel === channel && last.kind === kind && !counted && last.text.length + line.length < BATCH_MAX) {
+      last.text += `\n${line}`;
+      return;
+    }
+    const count = this.waiting.push({ channel, kind, text: this.fleet.uid + kind + line, counted });
+    if (count === 1) setImmediate(() => this.flush());
+    else if (count === WAITING_MAX) this.flush();
+  }
+
+  flush() {
+    for (const { channel, text, counted } of this.waiting.splice(0)) {
+      const sent = this.handle.publish(channel, text, counted !== undefined);
+      if (counted) counted(sent);
+      else sent.catch((/** @type {Error} */ error) => this.fleet.report("a message did not reach the other processes", error));
+    }
+  }
+
+  /** @param {string} _channel @param {string} payload */
+  receive(_channel, payload) {
+    const { fleet } = this;
+    const kind = payload[UID_LENGTH];
+    if (payload.startsWith(fleet.uid)) {
+      if (kind === Kind.REQUEST) fleet.requests.echoed(parseInt(payload.slice(UID_LENGTH + 1), 10));
+      return;
+    }
+    if (kind === Kind.MIRROR && fleet.log) return;
+    const uid = payload.slice(0, UID_LENGTH);
+    for (const line of payload.slice(UID_LENGTH + 1).split("\n")) {
+      const seq = parseInt(line, 10);
+      if (seq <= (this.last.get(uid) ?? 0)) {
+        if (kind === Kind.REQUEST) fleet.requests.pass(uid, seq);
+        continue;
+      }
+      const message = fleet.read(line);
+      if (!message) return;
+      if (this.last.size >= SENDERS_MAX) this.last.clear();
+      this.last.set(uid, seq);
+      if (kind === Kind.RESPONSE) fleet.requests.answered(uid, message);
+      else fleet.deliver(uid, seq, message);
+    }
+  }
+
+  /** Ends all subscriptions, for a node that others go on using. */
+  async close() {
+    this.isClosed = true;
+    const channels = [...this.held.keys()];
+    this.held.clear();
+    const end = (/** @type {string} */ name) => this.insist(() => this.handle.unsubscribe(name, name === this.pattern), () => true);
+    await Promise.all([...channels, this.pattern].map(end));
+  }
+}
+
+module.exports = { Channels, Kind, UID_LENGTH };

@@ -1,0 +1,287 @@
+// One Socket.IO server among the others: its node, who the others are, and the way of each message.
+// Owns: start and close, the table of servers, and reporting failures. Does not own: rooms and sockets (`adapter.cjs`).
+// Invariant: the table is bound state, so a server is in it for as long as its process lives.
+"use strict";
+
+const { randomBytes } = require("node:crypto");
+const { setImmediate: nextTurn, setTimeout: sleep } = require("node:timers/promises");
+const { QuorateError } = require("../error.cjs");
+const { BOUND, Handle } = require("../handle.cjs");
+const { Channels, Kind, UID_LENGTH } = require("./channels.cjs");
+const { Log } = require("./log.cjs");
+const { Requests } = require("./requests.cjs");
+const { decode, encode } = require("./wire.cjs");
+const { PASSING, Writes } = require("./writes.cjs");
+
+const RETRY_MS = 250;
+/** How long a client waits for the start. */
+const START_MAX_MS = 10_000;
+/** How long a close waits for requests and writes. */
+const CLOSE_MAX_MS = 3_000;
+/** How often the same warning is printed. */
+const WARNING_MS = 10_000;
+
+/** @typedef {{ key: string, online: boolean, requestTimeoutMs: number, recoveryBytesMax: number }} Settings */
+/** @typedef {{ hasLog: boolean, online: boolean }} Peer */
+/**
+ * A number as `type` is one of Socket.IO's `MessageType`.
+ *
+ * @typedef {{ type: number | string, nsp?: string, isRequest?: boolean, data?: any }} Message
+ */
+
+class Fleet {
+  /** @param {Handle} handle @param {any} server @param {Settings} settings */
+  constructor(handle, server, settings) {
+    this.settings = settings;
+    this.key = settings.key;
+    this.uid = randomBytes(UID_LENGTH).toString("base64url").slice(0, UID_LENGTH);
+    /** The number of this server's last message. */
+    this.seq = 0;
+    this.handle = handle;
+    // A handle keeps its calls in order. Writes and reads have their own, so that messages do not wait for a majority.
+    this.writer = new Handle(handle.shared);
+    this.reader = new Handle(handle.shared);
+    this.everyone = `${this.key}:everyone`;
+    this.table = `${this.key}:servers`;
+    /** The other servers. @type {Map<string, Peer>} */
+    this.peers = new Map();
+    /** @type {Map<string, import("./adapter.cjs").QuorateAdapter>} */
+    this.adapters = new Map();
+    /** @type {Map<string, number>} */
+    this.warned = new Map();
+    this.isStarted = false;
+    /** Whether the node has stopped, or this server uses it no more. */
+    this.isOver = false;
+    this.isTableStale = false;
+    /** @type {Promise<void> | undefined} */
+    this.reading = undefined;
+    /** @type {Promise<void> | undefined} */
+    this.closed = undefined;
+    /** @type {Channels} */
+    this.channels = new Channels(this);
+    /** @type {Requests} */
+    this.requests = new Requests(this);
+    /** @type {Writes} */
+    this.writes = new Writes(this);
+    /** @type {Log | undefined} */
+    this.log = server._opts.connectionStateRecovery ? new Log(this, server._opts) : undefined;
+    /** @type {Peer} */
+    this.own = { hasLog: this.log !== undefined, online: settings.online };
+    this.onEvent = this.onEvent.bind(this);
+    handle.shared.events.on("event", this.onEvent);
+    handle.onLost = /** @type {any} */ (this.onLost.bind(this));
+    /** @type {Set<() => void>} */
+    this.waiters = new Set();
+    this.start()
+      .catch((error) => this.fail(error))
+      .then(() => this.waiters.forEach((wake) => wake()));
+  }
+
+  /** Gives whether this server has started. The wait has an end, so that clients do not pile up while the cluster is away. */
+  async whenStarted() {
+    if (this.isStarted || this.isOver) return this.isStarted;
+    await new Promise((resolve) => {
+      const wake = () => {
+        clearTimeout(timer);
+        resolve(this.waiters.delete(wake));
+      };
+      const timer = setTimeout(wake, START_MAX_MS).unref();
+      this.waiters.add(wake);
+    });
+    return this.isStarted;
+  }
+
+  /** @param {string} uid */
+  inbox(uid) {
+    return `${this.key}:server:${uid}`;
+  }
+
+  async start() {
+    await Promise.all([this.channels.hold(this.inbox(this.uid)), this.channels.hold(this.everyone)]);
+    await this.log?.start();
+    await this.patiently(() => this.enter());
+    await this.readTable();
+    this.isStarted = true;
+  }
+
+  /** Writes this server into the table. Resolves when every node has the news. */
+  async enter() {
+    if (!this.closed) await this.writer.command(["HSET", this.table, this.uid, JSON.stringify(this.own)], BOUND);
+    if (!this.closed) await new Promise((counted) => this.announce(this.own, counted));
+  }
+
+  /** Repeats a call until the cluster takes it. @param {() => Promise<any>} call */
+  async patiently(call) {
+    for (;;) {
+      try {
+        return await call();
+      } catch (/** @type {any} */ error) {
+        if (!PASSING.has(error.code) || this.isOver) throw error;
+        this.report("the adapter waits for the cluster", error);
+        await sleep(RETRY_MS);
+      }
+    }
+  }
+
+  /** Tells the others that the table has changed. @param {Peer} [own] @param {(count: Promise<number>) => void} [counted] */
+  announce(own, counted) {
+    this.channels.send(this.everyone, Kind.PLAIN, this.line({ type: "table", data: { own } }), counted);
+  }
+
+  /** Reads the table until a read has begun after the last news of a change. Never rejects. */
+  readTable() {
+    this.isTableStale = true;
+    this.reading ??= (async () => {
+      try {
+        /** @type {string[]} */
+        let fields = [];
+        while (this.isTableStale) {
+          this.isTableStale = false;
+          fields = await this.patiently(() => this.reader.command(["HGETALL", this.table], 0));
+        }
+        const before = this.peers;
+        this.peers = new Map(fields.flatMap((uid, at) => (at % 2 === 0 && uid !== this.uid ? [[uid, JSON.parse(fields[at + 1])]] : [])));
+        this.requests.gone([...before.keys()].filter((uid) => !this.peers.has(uid)));
+        // The table has been deleted, or the cluster has gone back to an older state.
+        if (this.isStarted && !this.closed && !fields.includes(this.uid)) this.writes.put(this.table, () => this.enter());
+      } catch (/** @type {any} */ error) {
+        this.report("the table of servers was not read", error);
+      }
+      this.reading = undefined;
+    })();
+    return this.reading;
+  }
+
+  /** @param {string} name @param {string} [reason] */
+  onEvent(name, reason) {
+    if (name === "stopped") this.fail(new QuorateError("STOPPED", reason));
+    if (name === "sessionRenewed" && !this.closed) this.announce(this.own);
+    if (["boundTaken", "sessionRenewed", "resumed", "missed", "notificationsLost"].includes(name)) this.readTable();
+  }
+
+  /** @param {string} cause @param {number | null} count unknown after the death of a process, which may have sent nothing */
+  onLost(cause, count) {
+    if (cause === "keyspace") return;
+    if (count !== null) this.requests.lost();
+    const why = cause === "slow" ? "this process was too slow" : "the link to another process broke";
+    this.report(count === null ? "messages may be missing" : "messages are missing", new QuorateError("LOST", why));
+    this.readTable();
+  }
+
+  /** Gives a message its number and its text. Throws if it cannot be encoded. @param {Message} message */
+  line(message) {
+    const text = encode(message);
+    this.seq += 1;
+    return `${this.seq} ${text}`;
+  }
+
+  /** @param {string} line @returns {Message | undefined} */
+  read(line) {
+    try {
+      const message = decode(line.slice(line.indexOf(" ") + 1));
+      if (!(parseInt(line, 10) > 0) || !message?.type || !message.data) throw new Error("it has no number, type or data");
+      return message;
+    } catch (/** @type {any} */ error) {
+      return void this.report("a message is not from this adapter", error);
+    }
+  }
+
+  /** Sends a message to the other servers. Throws if it cannot be encoded. @param {string[]} channels @param {Message} message */
+  send(channels, message) {
+    const line = this.line(message);
+    if (this.isOver) {
+      this.warn("a message was not sent", new QuorateError("STOPPED", "the adapter has stopped"));
+    } else if (this.log && !message.data.opts?.flags?.volatile) {
+      this.route(channels, line, message).catch((error) => this.report("a message did not reach the other processes", error));
+    } else {
+      for (const channel of channels) this.channels.send(channel, Kind.PLAIN, line);
+    }
+  }
+
+  /** Sends through the log, and directly for servers without recovery. @param {string[]} channels @param {string} line @param {Message} [message] */
+  route(channels, line, message) {
+    if (!this.isStarted || [...this.peers.values()].some((peer) => !peer.hasLog)) {
+      for (const channel of channels) this.channels.send(channel, Kind.MIRROR, line);
+    }
+    return /** @type {Log} */ (this.log).append(line, message);
+  }
+
+  /** Acts on a message of another server. What a listener throws is uncaught, and holds up nothing. @param {string} uid @param {number} seq @param {Message} message */
+  deliver(uid, seq, message) {
+    const { type, data } = message;
+    const adapter = this.adapters.get(message.nsp ?? "");
+    try {
+      if (type === "table") {
+        if (data.own) this.peers.set(uid, data.own);
+        this.readTable();
+      } else if (type === "roll") {
+        this.requests.answerRollCall(uid, data.requestId);
+      } else {
+        if (message.isRequest) {
+          data.requestId = seq;
+          this.requests.respond(uid, adapter ? "got" : "pass", { requestId: seq });
+        }
+        adapter?.receive(uid, seq, message);
+      }
+    } catch (error) {
+      process.nextTick(() => {
+        throw error;
+      });
+    }
+  }
+
+  /** Warns, unless the failure only follows from the end of this server. @param {string} what @param {any} cause */
+  report(what, cause) {
+    if (!this.isOver) this.warn(what, cause);
+  }
+
+  /** Tells the listeners of `error` on the main adapter, or prints a warning. @param {string} what @param {any} cause */
+  warn(what, cause) {
+    const error = Object.assign(new QuorateError(cause.code ?? "ERR", `${what}: ${cause.message}`), { cause });
+    const main = this.adapters.get("/");
+    if (main?.listenerCount("error")) return void process.nextTick(() => main.emit("error", error));
+    if (performance.now() < (this.warned.get(what) ?? 0)) return;
+    this.warned.set(what, performance.now() + WARNING_MS);
+    process.emitWarning(`Socket.IO: ${error.message}`, "QuorateWarning");
+  }
+
+  /** Without a node the clients would miss broadcasts, so they are sent to other processes. @param {Error} error */
+  fail(error) {
+    if (this.isOver) return;
+    this.isOver = true;
+    this.warn("the adapter has stopped, and this process takes no clients", error);
+    this.dropClients();
+  }
+
+  dropClients() {
+    for (const adapter of this.adapters.values()) {
+      for (const socket of [...adapter.nsp.sockets.values()]) socket.conn.close();
+    }
+  }
+
+  /** Ends what is under way and leaves the table. The node leaves its cluster unless others use it. */
+  close() {
+    this.closed ??= (async () => {
+      // The other namespaces close in this turn.
+      await nextTurn();
+      this.channels.flush();
+      const removed = this.writes.put(this.table, () => this.writer.command(["HDEL", this.table, this.uid], BOUND));
+      const deadline = performance.now() + CLOSE_MAX_MS;
+      const isBusy = () => this.requests.pending.size > 0 || this.writes.running !== undefined;
+      while (this.isStarted && !this.isOver && isBusy() && performance.now() < deadline) await sleep(5);
+      removed.then(() => this.isOver || this.announce());
+      await nextTurn();
+      this.channels.flush();
+      const unsubscribed = this.channels.close();
+      if (this.isStarted) await unsubscribed;
+      if (this.writes.running && this.isStarted) this.report("the last changes were not written", new QuorateError("TIMEOUT", "the cluster took too long"));
+      this.isOver = true;
+      this.handle.shared.events.off("event", this.onEvent);
+      for (const request of [...this.requests.pending.values()]) request.end(new QuorateError("STOPPED", "the server is closed"));
+      await Promise.all([this.writer, this.reader, this.handle].map((handle) => handle.leave()));
+    })();
+    return this.closed;
+  }
+}
+
+module.exports = { Fleet };

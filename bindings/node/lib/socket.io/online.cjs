@@ -1,0 +1,49 @@
+// Who is in which room of one namespace, as bound sets in the cluster's state.
+// Owns: these sets. Does not own: when a socket counts as connected. Invariant: a member names its server, so a server removes only
+// its own, also while a recovered socket is on two of them.
+"use strict";
+
+const { BOUND } = require("../handle.cjs");
+const { UID_LENGTH } = require("./channels.cjs");
+const { nameOf } = require("./wire.cjs");
+
+class Online {
+  /** @param {import("./fleet.cjs").Fleet} fleet @param {string} nsp */
+  constructor(fleet, nsp) {
+    this.fleet = fleet;
+    this.nsp = nsp;
+  }
+
+  /** @param {string} [room] none for the whole namespace */
+  keyOf(room) {
+    return `${this.fleet.key}:online:${nameOf(this.nsp, room)}`;
+  }
+
+  /** @param {string} id @param {string | undefined} room @param {boolean} isIn */
+  set(id, room, isIn) {
+    const { uid, writer, writes } = this.fleet;
+    const key = this.keyOf(room);
+    const write = () => writer.command([isIn ? "SADD" : "SREM", key, uid + id], BOUND);
+    if (isIn) writes.put(`${id} ${key}`, write, true);
+    else writes.end(`${id} ${key}`, write);
+  }
+
+  /** Resolves when the change that `set` has just noted is written. @param {string} id @param {string} room */
+  written(id, room) {
+    return this.fleet.writes.waiting.get(`${id} ${this.keyOf(room)}`)?.tried;
+  }
+
+  /** @param {string} [room] */
+  async members(room) {
+    /** @type {string[]} */
+    const members = await this.fleet.reader.command(["SMEMBERS", this.keyOf(room)], 0);
+    return [...new Set(members.map((member) => member.slice(UID_LENGTH)))];
+  }
+
+  /** @param {string} [room] @returns {Promise<number>} */
+  size(room) {
+    return this.fleet.reader.command(["SCARD", this.keyOf(room)], 0);
+  }
+}
+
+module.exports = { Online };

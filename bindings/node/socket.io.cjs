@@ -1,0 +1,73 @@
+// The adapter for Socket.IO, for CommonJS.
+// Owns: the names that `socket.io.mjs` and `socket.io.d.ts` repeat, and the check of the settings. Does not own: anything behind them.
+// Invariant: a wrong option or setting throws from `createAdapter`.
+"use strict";
+
+const { QuorateAdapter } = require("./lib/socket.io/adapter.cjs");
+const { QuorateError } = require("./lib/error.cjs");
+const { Fleet } = require("./lib/socket.io/fleet.cjs");
+const { Handle } = require("./lib/handle.cjs");
+const { open } = require("./lib/shared.cjs");
+
+/** @typedef {import("./lib/socket.io/fleet.cjs").Settings} Settings */
+
+/** @type {Settings} */
+const DEFAULTS = { key: "socket.io", online: false, requestTimeoutMs: 5_000, recoveryBytesMax: 32 * 1024 * 1024 };
+
+/** @type {[(value: any) => boolean, string]} */
+const POSITIVE = [(value) => Number.isInteger(value) && value > 0 && value < 2 ** 31, "an integer from 1 to 2147483647"];
+/** @type {Record<string, [(value: any) => boolean, string]>} */
+const RULES = {
+  key: [(value) => typeof value === "string" && /^[\w.-]{1,64}$/.test(value), "1 to 64 letters, digits, '_', '.' and '-'"],
+  online: [(value) => typeof value === "boolean", "true or false"],
+  requestTimeoutMs: POSITIVE,
+  recoveryBytesMax: POSITIVE,
+};
+
+/** @param {Partial<Settings>} given @returns {Settings} */
+function checked(given) {
+  if (typeof given !== "object" || given === null) throw new TypeError("the settings of the adapter are an object");
+  const entries = Object.entries(given).filter(([, value]) => value !== undefined);
+  for (const [name, value] of entries) {
+    if (!Object.hasOwn(RULES, name)) {
+      throw new QuorateError("CONFIG", `the adapter has no setting ${name}; it has ${Object.keys(RULES).join(", ")}`);
+    }
+    const [holds, expected] = RULES[name];
+    if (!holds(value)) throw new QuorateError("CONFIG", `${name} must be ${expected}`);
+  }
+  return { ...DEFAULTS, ...Object.fromEntries(entries) };
+}
+
+/** @param {any} [node] a `Node`, a `ClusterPresence` or the options of a node @param {Partial<Settings>} [given] */
+function createAdapter(node, given = {}) {
+  const settings = checked(given);
+  const misplaced = Object.keys(RULES).find((name) => node?.[name] !== undefined);
+  if (misplaced) throw new QuorateError("CONFIG", `${misplaced} is a setting of the adapter: createAdapter(node, { ${misplaced} })`);
+  const use = () => (node?.handle?.shared ? new Handle(node.handle.shared) : open(node));
+  /** @type {Handle | undefined} */
+  let first = use();
+  /** @type {WeakMap<object, Fleet>} */
+  const fleets = new WeakMap();
+  // Socket.IO calls this with `new`, once for each namespace.
+  return function (/** @type {import("socket.io").Namespace} */ nsp) {
+    const fleet = fleets.get(nsp.server) ?? new Fleet(first ?? use(), nsp.server, settings);
+    first = undefined;
+    fleets.set(nsp.server, fleet);
+    return new QuorateAdapter(nsp, fleet);
+  };
+}
+
+/** @param {any} target a server or a namespace */
+function adapterOf(target) {
+  const { adapter } = (typeof target?.of === "function" ? target.of("/") : target) ?? {};
+  if (adapter instanceof QuorateAdapter) return adapter;
+  throw new TypeError("expected a server or a namespace that uses the adapter of quorate");
+}
+
+/** @param {unknown} target @param {string} [room] */
+const roomMembers = async (target, room) => adapterOf(target).members(room);
+
+/** @param {unknown} target @param {string} [room] */
+const roomSize = async (target, room) => adapterOf(target).size(room);
+
+module.exports = { createAdapter, roomMembers, roomSize };

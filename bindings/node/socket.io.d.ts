@@ -1,0 +1,37 @@
+// The types of `quorate/socket.io`.
+// Owns: what a program may rely on. Does not own: the options of a node (`index.d.ts`).
+
+import type { Namespace, Server } from "socket.io";
+import type { Adapter } from "socket.io-adapter";
+import type { ClusterPresence, Node, NodeOptions } from "./index.js";
+
+export interface AdapterSettings {
+  /** Separates applications that share a cluster: 1 to 64 letters, digits, `_`, `.` and `-`. Default `socket.io`. */
+  key?: string;
+  /** Keeps the members of all rooms in the cluster's state, for `roomMembers` and `roomSize`. Each join and leave is then a write. Default false. */
+  online?: boolean;
+  /** How long `fetchSockets` and `serverSideEmit` wait for a process that lives and does not answer. Default 5,000. */
+  requestTimeoutMs?: number;
+  /** With `connectionStateRecovery`: how many bytes of packets are kept. Default 32 MiB. */
+  recoveryBytesMax?: number;
+}
+
+/**
+ * Makes the argument of `io.adapter`. Without a node or options, the processes of this user on this machine find each other.
+ * Throws a `QuorateError` with the code `CONFIG` when an option or a setting is wrong.
+ */
+export declare function createAdapter(
+  node?: NodeOptions | Node | ClusterPresence,
+  settings?: AdapterSettings,
+): (nsp: Namespace<any, any, any, any>) => Adapter;
+
+/** A server stands for its main namespace. */
+type Target = Server<any, any, any, any> | Namespace<any, any, any, any>;
+
+/** Gives the ids of the sockets in a room on all processes; without a room, those of the whole namespace. */
+export declare function roomMembers(target: Target, room?: string): Promise<string[]>;
+
+/** Gives how many they are. */
+export declare function roomSize(target: Target, room?: string): Promise<number>;
+
+export {};
