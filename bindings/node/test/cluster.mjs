@@ -7,10 +7,10 @@ import { fileURLToPath } from "node:url";
 
 const MEMBER = fileURLToPath(new URL("member.mjs", import.meta.url));
 
-/** A process with a presence and a node on it. */
-class Member {
-  constructor(options, env = {}) {
-    this.child = fork(MEMBER, [JSON.stringify(options)], {
+/** A process with a presence and a node on it, or another program that answers calls. */
+export class Member {
+  constructor(options, env = {}, program = MEMBER) {
+    this.child = fork(program, [JSON.stringify(options)], {
       env: { ...process.env, ...env },
       stdio: ["ignore", "inherit", "inherit", "ipc"],
     });

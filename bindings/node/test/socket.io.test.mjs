@@ -1,0 +1,33 @@
+// The adapter for Socket.IO: its features on three processes, and its settings.
+// Owns: the quick checks. Does not own: the reference, faults and recovery (`cluster-tests/run-socketio`).
+import assert from "node:assert/strict";
+import { createRequire } from "node:module";
+import { test } from "node:test";
+import { createAdapter, roomSize } from "quorate/socket.io";
+import { Server } from "socket.io";
+import { decode, encode } from "../lib/socket.io/wire.cjs";
+import { features } from "./socket.io/features.mjs";
+
+features("Socket.IO on three processes");
+
+test("values travel as JSON does, with their binary data", () => {
+  const bytes = Buffer.from([1, 2, 3]);
+  const sent = { view: new Uint8Array([0, 1, 2, 3]).subarray(1), own: { toJSON: () => ({ bytes }) }, day: new Date(0), none: undefined, text: "#\n" };
+  assert.deepEqual(decode(encode(sent)), { view: bytes, own: { bytes }, day: "1970-01-01T00:00:00.000Z", text: "#\n" });
+  assert.ok(sent.view instanceof Uint8Array && !encode(sent).includes("\n"));
+  const hostile = Object.defineProperty({}, "__proto__", { value: [bytes], enumerable: true });
+  assert.deepEqual(Object.entries(decode(encode(hostile))), [["__proto__", [bytes]]]);
+});
+
+test("CommonJS gets the same adapter", () => {
+  assert.equal(createRequire(import.meta.url)("quorate/socket.io").createAdapter, createAdapter);
+});
+
+test("wrong options and settings are refused at once", async () => {
+  assert.throws(() => createAdapter({ sedes: [] }), { code: "CONFIG", message: /sedes/ });
+  assert.throws(() => createAdapter({ online: true }), { code: "CONFIG", message: /createAdapter\(node, \{ online \}\)/ });
+  assert.throws(() => createAdapter({}, { onlin: true }), { code: "CONFIG", message: /no setting onlin/ });
+  assert.throws(() => createAdapter({}, { key: "a*" }), { code: "CONFIG", message: /1 to 64 letters/ });
+  assert.throws(() => createAdapter({}, { requestTimeoutMs: 0 }), { code: "CONFIG", message: /from 1 to/ });
+  await assert.rejects(roomSize(new Server()), /uses the adapter of quorate/);
+});

@@ -1,0 +1,231 @@
+// What quorate's adapter promises beyond the features: routing, deaths, stalls, limits, who is online, and closing.
+// Owns: these checks. Does not own: recovery. Invariant: a request that ends before its timeout of a minute has not waited for it.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { until } from "../cluster.mjs";
+import { RECOVERY, drain, range, start } from "./servers.mjs";
+
+const MODES = [["", {}], [", with recovery", { server: RECOVERY }]];
+const PATIENT = { requestTimeoutMs: 60_000 };
+const errorsOf = (server) => server.run(({ errors }) => errors);
+const membersOf = async (server, ...room) => (await server.run(({ io, roomMembers }, room) => roomMembers(io, ...room), room)).sort();
+const sizeOf = (server, ...room) => server.run(({ io, roomSize }, room) => roomSize(io, ...room), room);
+const ids = (...clients) => clients.map(({ id }) => id).sort();
+const spread = (servers, options) => Promise.all(servers.map((server) => servers.connect(server, options)));
+/** Stops the event loop of a server, while its node goes on. */
+const block = (server) => server.run(() => void setImmediate(() => Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0)));
+
+test("a room's broadcasts go only to processes with members", async (t) => {
+  const servers = await start(t, 3, { node: {} });
+  const member = await servers.connect(servers[1], { rooms: "a" });
+  await servers[2].run(({ io, seen }) => {
+    const { handle } = io.of("/").adapter.fleet;
+    const { onMessage } = handle;
+    handle.onMessage = (channel, payload) => onMessage(channel, payload, seen.push(channel));
+  });
+  member.on("ask", (ack) => ack(1));
+  await servers[0].run(({ io }) => io.to("a").emit("news") && io.to(["a", "b"]).emit("news"));
+  assert.deepEqual(await servers[0].run(({ io }) => io.to("a").timeout(60_000).emitWithAck("ask")), [1]);
+  await drain(servers[0], [member, await servers.connect(servers[2])]);
+  assert.deepEqual(await servers[2].run(({ seen }) => seen.filter((channel) => channel.includes('"a"'))), []);
+  // So a process without members holds up no request.
+  await block(servers[2]);
+  assert.deepEqual(await servers[0].run(({ io }) => io.to("a").timeout(60_000).emitWithAck("ask")), [1]);
+});
+
+for (const [mode, options] of MODES) {
+  test(`local delivery needs no other process${mode}`, async (t) => {
+    const servers = await start(t, 3, { ...options, isApart: true });
+    const client = await servers.connect(servers[0], { rooms: "a" });
+    await Promise.all([servers[1].kill(), servers[2].kill()]);
+    const isSent = await servers[0].run(({ io }, id) => {
+      let isSent = false;
+      const socket = io.of("/").sockets.get(id).onAnyOutgoing(() => (isSent = true));
+      io.to("a").emit("news", 1);
+      const atOnce = isSent;
+      socket.emit("news", 2);
+      socket.disconnect();
+      return atOnce;
+    }, client.id);
+    await until("it is disconnected", () => !client.connected);
+    assert.deepEqual([isSent, client.got("news")], [true, [1, 2]]);
+  });
+
+  for (const [place, isApart] of [["one host", false], ["three hosts", true]]) {
+    test(`requests end when the process that they wait for dies, on ${place}${mode}`, async (t) => {
+      const servers = await start(t, 3, { ...options, isApart, settings: PATIENT });
+      const [silent, ...others] = await spread(servers, { rooms: "a" });
+      for (const client of others) client.on("ask", (ack) => ack(client.id));
+      await servers[2].run(({ io }) => void io.on("ask", (ack) => ack("server")));
+      const ask = () => servers[1].run(({ io }) => Promise.all([io.to("a").timeout(60_000).emitWithAck("ask"), io.serverSideEmitWithAck("ask")]));
+      // The victim has confirmed the first requests, and never sees the later ones.
+      const confirmed = ask();
+      await until("the victim's client is asked", () => silent.got("ask").length > 0);
+      await block(servers[0]);
+      const [unseen, fetched] = [ask(), servers[1].run(async ({ io }) => (await io.fetchSockets()).map(({ id }) => id))];
+      await until("the others are asked again", () => others[1].got("ask").length === 2);
+      await servers[0].kill();
+      for (const [acks, answers] of [await confirmed, await unseen, await ask()]) assert.deepEqual([acks.sort(), answers], [ids(...others), ["server"]]);
+      assert.deepEqual((await fetched).sort(), ids(...others));
+    });
+  }
+
+  test(`a process that lives and does not answer is a timeout${mode}`, async (t) => {
+    const servers = await start(t, 2, { ...options, settings: { requestTimeoutMs: 400 } });
+    await block(servers[1]);
+    await assert.rejects(servers[0].run(({ io }) => io.fetchSockets()), { code: "TIMEOUT" });
+  });
+
+  test(`a process that was stopped comes back with its rooms${mode}`, async (t) => {
+    const servers = await start(t, 3, { ...options, isApart: true, settings: { ...PATIENT, online: true } });
+    const clients = await spread(servers, { rooms: "a" });
+    const leaver = await servers.connect(servers[2], { rooms: "a" });
+    servers[2].child.kill("SIGSTOP");
+    assert.equal(await servers[0].run(async ({ io }) => (await io.fetchSockets()).length), 2);
+    await until("its members are gone", async () => (await sizeOf(servers[0], "a")) === 2);
+    leaver.disconnect();
+    servers[2].child.kill("SIGCONT");
+    await servers.know(3);
+    await until("its members are back", async () => String(await membersOf(servers[0], "a")) === String(ids(...clients)));
+    await drain(servers[0], clients);
+    assert.equal(await servers[0].run(async ({ io }) => (await io.in("a").fetchSockets()).length), 3);
+  });
+
+  test(`a closed server sends its last broadcasts, leaves, and lets its process end${mode}`, async (t) => {
+    const servers = await start(t, 3, { ...options, settings: { online: true } });
+    const clients = await spread(servers, { rooms: "a" });
+    await servers[2].run(async (context) => {
+      const { io } = context;
+      context.isClosing = true;
+      for (const socket of io.of("/").sockets.values()) socket.on("disconnect", () => io.emit("left", socket.id));
+      // Before 4.8, Socket.IO does not close its adapters.
+      await Promise.all([io.close(), io.of("/").adapter.close()]);
+      setImmediate(() => process.disconnect());
+    });
+    assert.equal(await servers[2].ended, 0);
+    await servers.know(2);
+    await until("the last broadcast arrives", () => clients[0].got("left").length === 1);
+    assert.deepEqual([await membersOf(servers[0]), await errorsOf(servers[0])], [ids(clients[0], clients[1]), []]);
+  });
+}
+
+test("who is online is right after joins, leaves and a crash", async (t) => {
+  const servers = await start(t, 3, { settings: { online: true } });
+  const clients = await spread(servers, { rooms: "a" });
+  const other = await servers.connect(servers[1], { nsp: "/other", rooms: "a" });
+  assert.deepEqual([await membersOf(servers[0], "a"), await sizeOf(servers[1], "a"), await sizeOf(servers[1], "nobody")], [ids(...clients), 3, 0]);
+  assert.deepEqual(await servers[0].run(({ io, roomMembers }) => roomMembers(io.of("/other"), "a")), [other.id]);
+  await clients[1].emitWithAck("leave", "a");
+  assert.deepEqual([await membersOf(servers[0], "a"), await sizeOf(servers[0]), await sizeOf(servers[0], clients[1].id)], [ids(clients[0], clients[2]), 3, 1]);
+  await servers[1].run(({ io, roomSize, seen }) => {
+    io.on("connection", (socket) => seen.push(roomSize(io), new Promise((resolve) => socket.on("disconnect", () => resolve(roomSize(io))))));
+  });
+  const guest = await servers.connect(servers[1]);
+  assert.equal(await servers[1].run(({ seen }) => seen[0]), 4, "a process counts its own socket at once");
+  guest.disconnect();
+  assert.equal(await servers[1].run(({ seen }) => seen[1]), 3);
+  await servers[0].kill();
+  await until("the dead process' member is gone", async () => (await sizeOf(servers[1], "a")) === 1);
+  assert.deepEqual(await membersOf(servers[2]), ids(clients[1], clients[2]));
+  // The sets would lack the members of this one.
+  const plain = await servers.connect(await servers.add({ settings: {} }), { rooms: "a" });
+  await servers.know(3);
+  assert.deepEqual(await membersOf(servers[1], "a"), ids(clients[2], plain));
+});
+
+test("rooms, sockets and namespaces leave nothing behind", async (t) => {
+  const server = { ...RECOVERY, cleanupEmptyChildNamespaces: true };
+  const servers = await start(t, 2, { node: {}, server, settings: { online: true } });
+  const count = () =>
+    servers[0].run(async ({ io, node }) => {
+      const { fleet, recovery, admitted, connected, joining } = io.of("/").adapter;
+      const tables = [fleet.channels.held, fleet.adapters, fleet.requests.pending, fleet.writes.waiting, fleet.log.unread, recovery.held, admitted, connected, joining];
+      return String([(await node.channels()).length, await node.command("DBSIZE"), ...tables.map(({ size }) => size)]);
+    });
+  await drain(servers[0], []);
+  await until("nothing is under way", async () => (await count()).endsWith("0,0,0,0,0,0,0"));
+  const before = await count();
+  await servers[0].run(({ io }) => void io.use((socket, next) => next(socket.handshake.auth.isRefused && new Error("refused"))));
+  await assert.rejects(servers.connect(servers[0], { auth: { isRefused: true } }), /refused/);
+  const client = await servers.connect(servers[0], { rooms: [...range(3_000).map(String), "x".repeat(100_000)] });
+  await servers.connect(servers[0], { nsp: "/dynamic-1", rooms: "a" });
+  await servers[1].run(({ io }) => io.socketsJoin("more") ?? io.to("x".repeat(100_000)).emit("news", 1));
+  await until("a room with a long name works", () => client.got("news").length === 1);
+  servers.disconnect();
+  await until("all is as before", async () => (await count()) === before);
+  assert.deepEqual(await errorsOf(servers[0]), []);
+});
+
+test("a process with more rooms than subscriptions gets each broadcast once", async (t) => {
+  const servers = await start(t, 2, { node: { config: "[pubsub]\nsubscriptions_per_subscriber_max = 32" } });
+  const client = await servers.connect(servers[1], { rooms: range(100).map(String) });
+  await servers[0].run(({ io }) => Array.from({ length: 100 }, (_, at) => io.to(String(at)).emit("n", at)));
+  await drain(servers[0], [client]);
+  assert.deepEqual(client.got("n"), range(100));
+  assert.equal(await servers[0].run(async ({ io }) => (await io.in(["0", "99"]).fetchSockets()).length), 1);
+  assert.match(String(await errorsOf(servers[1])), /^FULL .*too many rooms.*32/);
+});
+
+test("strangers on the channels, and data that cannot be sent, break nothing", async (t) => {
+  const servers = await start(t, 2, { node: {}, settings: PATIENT });
+  const clients = await spread(servers);
+  await servers[0].run(({ node }) => node.psubscribe("*", () => {}).then(() => node.publish("socket.io:everyone", "what is this, then?")));
+  assert.equal(await servers[0].run(async ({ io }) => (await io.fetchSockets()).length), 2);
+  assert.match(String(await errorsOf(servers[1])), /not from this adapter/);
+  await assert.rejects(servers[0].run(({ io }) => io.emit("news", 1n)), /BigInt/);
+  await servers[0].run(({ io }) => io.to("nobody").emit("news", "x".repeat(17 << 20)));
+  await until("the size is refused", async () => /exceeds message_max/.test(await errorsOf(servers[0])));
+  await servers[1].run(({ io }) => io.of("/").sockets.forEach((socket) => (socket.data.socket = socket.data)));
+  await assert.rejects(servers[0].run(({ io }) => io.fetchSockets()), /could not answer/);
+  await drain(servers[0], clients);
+});
+
+test("a process that is too slow reports its loss", async (t) => {
+  const servers = await start(t, 2, { node: { config: '[pubsub.subscriber]\nhard = "1 MiB"\nsoft = "1 MiB"' } });
+  const client = await servers.connect(servers[1], { rooms: "a" });
+  await servers[1].run(({ io, fs }, file) => {
+    io.on("stand", () => {
+      while (!fs.existsSync(file));
+    });
+  }, `${servers.folder}/go`);
+  await servers[0].run(async ({ io, node, fs }, file) => {
+    io.serverSideEmit("stand");
+    for (let at = 0; at < 30_000; at += 1) {
+      io.to(at % 2 ? "a" : ["a", "b"]).except("a").emit("flood");
+      io.except("a").emit("flood");
+      if (at % 1_000 === 999) await new Promise(setImmediate).then(() => node.publish("wait", ""));
+    }
+    fs.writeFileSync(file, "");
+  }, `${servers.folder}/go`);
+  await drain(servers[0], [client]);
+  assert.match(String(await errorsOf(servers[1])), /LOST messages are missing: this process was too slow/);
+});
+
+test("a client is sent to try again if its dynamic namespace closes while it connects", async (t) => {
+  const servers = await start(t, 2, { server: { cleanupEmptyChildNamespaces: true } });
+  const first = await servers.connect(servers[0], { nsp: "/dynamic-1" });
+  await servers[0].run(({ io }) => {
+    const nsp = io.of("/dynamic-1");
+    const { fleet } = nsp.adapter;
+    const { whenStarted } = fleet;
+    fleet.whenStarted = () => Object.assign(fleet, { whenStarted }).whenStarted(nsp.local.disconnectSockets());
+  });
+  await assert.rejects(servers.connect(servers[0], { nsp: first.nsp }), /transport close/);
+  await drain(servers[1], [await servers.connect(servers[0], { nsp: first.nsp })]);
+});
+
+test("applications with different keys share a cluster and nothing else", async (t) => {
+  const servers = await start(t, 2);
+  const other = await servers.connect(await servers.add({ settings: { key: "other" } }));
+  await servers[0].run(({ io }) => io.emit("news"));
+  await drain(servers[0], [await servers.connect(servers[1])]);
+  await drain(servers[2], [other]);
+  assert.deepEqual([other.got("news"), await sizeOf(servers[0]), await sizeOf(servers[2])], [[], 1, 1]);
+});
+
+test("a process whose node has stopped takes no clients", async (t) => {
+  const servers = await start(t, 1, { node: {} });
+  await servers[0].run(({ node }) => node.handle.shared.happened("stopped", "a planted failure", false));
+  await assert.rejects(servers.connect(servers[0]));
+  assert.match(String(await errorsOf(servers[0])), /STOPPED .*takes no clients: a planted failure/);
+});

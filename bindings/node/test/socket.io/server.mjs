@@ -1,0 +1,48 @@
+// One Socket.IO server of a test, with quorate's adapter or one of Redis. It runs the functions that its parent sends.
+// Owns: the set-up, and the events that clients may send. Does not own: any check. Invariant: it ends when its parent does.
+import fs from "node:fs";
+import { createServer } from "node:http";
+import { Node } from "quorate";
+import { createAdapter, roomMembers, roomSize } from "quorate/socket.io";
+import { Server } from "socket.io";
+
+const { adapter, redis, node: options, settings, server } = JSON.parse(process.argv[2]);
+const http = createServer();
+const io = new Server(http, server);
+const node = adapter === "quorate" && options ? new Node(options) : undefined;
+/** What the functions of a test get. `seen` is theirs to fill. */
+const context = { io, node, fs, roomMembers, roomSize, seen: [], errors: [] };
+
+if (adapter === "quorate") {
+  io.adapter(createAdapter(node, settings));
+} else {
+  const [{ createClient }, adapters] = await Promise.all([import("redis"), import("@socket.io/redis-adapter")]);
+  const clients = await Promise.all([0, 1].map(() => createClient({ socket: { host: "127.0.0.1", port: redis } }).connect()));
+  io.adapter(adapter === "sharded" ? adapters.createShardedAdapter(...clients) : adapters.createAdapter(...clients));
+}
+io.of("/").adapter.on("error", (error) => context.errors.push(`${error.code} ${error.message}`));
+
+function serve(socket) {
+  if (!socket.recovered) socket.data = socket.handshake.auth.data ?? {};
+  socket.on("join", async (rooms, done) => done(await socket.join(rooms)));
+  socket.on("leave", async (room, done) => done(await socket.leave(room)));
+  socket.on("say", (room, ...args) => socket.to(room).emit("said", ...args));
+}
+for (const name of ["/", "/other", /^\/dynamic-\d+$/]) io.of(name).on("connection", serve);
+
+const calls = {
+  run: (source, ...args) => (0, eval)(`(${source})`)(context, ...args),
+  async listen() {
+    await new Promise((resolve) => http.listen(0, "127.0.0.1", resolve));
+    await node?.ready();
+    return { port: http.address().port, address: (await node?.status())?.node.address };
+  },
+};
+process.on("message", async ({ call, name, args }) => {
+  try {
+    process.send({ call, value: await calls[name](...args) });
+  } catch (error) {
+    process.send({ call, error: { message: error.message, code: error.code } });
+  }
+});
+process.on("disconnect", () => context.isClosing || process.exit(0));

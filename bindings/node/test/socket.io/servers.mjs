@@ -1,0 +1,144 @@
+// Socket.IO servers in processes of their own, and stock clients for them.
+// Owns: starting and ending them, and the redis-server of the reference. Does not own: any check. Invariant: `stop` ends all of them.
+import { spawn } from "node:child_process";
+import { randomBytes } from "node:crypto";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { fileURLToPath } from "node:url";
+import { io } from "socket.io-client";
+import { Member, until } from "../cluster.mjs";
+
+const SERVER = fileURLToPath(new URL("server.mjs", import.meta.url));
+
+export const RECOVERY = { connectionStateRecovery: {} };
+
+async function startRedis(folder) {
+  const probe = createServer().listen(0, "127.0.0.1");
+  await once(probe, "listening");
+  const { port } = probe.address();
+  await new Promise((resolve) => probe.close(resolve));
+  const words = ["--port", String(port), "--bind", "127.0.0.1", "--save", "", "--dir", folder];
+  const child = spawn("redis-server", words, { stdio: ["ignore", "pipe", "inherit"] });
+  let said = "";
+  child.stdout.on("data", (text) => (said += text));
+  await until("redis-server is ready", () => said.includes("Ready to accept"));
+  return { child, port };
+}
+
+export class Servers extends Array {
+  static [Symbol.species] = Array;
+  clients = [];
+  folder = mkdtempSync(join(tmpdir(), "quorate-socket-io-"));
+  secret = randomBytes(32).toString("hex");
+
+  /**
+   * `adapter` is quorate, redis or sharded. `server` has the options of Socket.IO, and `settings` those of the adapter. The nodes find
+   * each other by themselves, as on one machine; with `node` (more options) or `isApart` they have seeds, and the latter gives each a host.
+   */
+  static async start(count, options = {}) {
+    const servers = Object.assign(new Servers(), { options: { adapter: "quorate", ...options } });
+    try {
+      if (servers.options.adapter !== "quorate") servers.redis = await startRedis(servers.folder);
+      await servers.add();
+      await Promise.all(Array.from({ length: count - 1 }, () => servers.add()));
+      await servers.know(count);
+    } catch (error) {
+      await servers.stop();
+      throw error;
+    }
+    return servers;
+  }
+
+  async add(own = {}) {
+    const { isApart, ...options } = { ...this.options, ...own, redis: this.redis?.port };
+    const host = `host-${this.length}`;
+    if (isApart) options.node = { host, config: `[node]\nlock_dir = ${JSON.stringify(join(this.folder, host))}` };
+    if (options.node) options.node = { ...options.node, secret: this.secret, seeds: this.living().flatMap(({ address }) => address ?? []) };
+    const env = { QUORATE_RENDEZVOUS: join(this.folder, "meeting"), QUORATE_LOG: "off" };
+    const server = new Member(options, env, SERVER);
+    server.run = (act, ...args) => server.call("run", String(act), ...args);
+    this.push(server);
+    return Object.assign(server, await server.call("listen"));
+  }
+
+  living() {
+    return this.filter(({ child }) => child.exitCode === null && child.signalCode === null && child.connected);
+  }
+
+  /** Waits until each of these servers counts so many. */
+  async know(count, servers = this.living()) {
+    const counts = () => Promise.all(servers.map((server) => server.run(({ io }) => io.of("/").adapter.serverCount())));
+    await until(`the servers count ${count}`, async () => (await counts()).every((known) => known === count));
+  }
+
+  /** Connects a client, which notes its events in `events`. */
+  async connect(server, { nsp = "/", rooms, ...options } = {}) {
+    const client = io(`http://127.0.0.1:${server.port}${nsp}`, { transports: ["websocket"], forceNew: true, reconnection: false, ...options });
+    this.clients.push(client);
+    client.events = [];
+    client.onAny((...args) => client.events.push(args));
+    client.got = (name) => client.events.filter(([event]) => event === name).map(([, value]) => value);
+    await connected(client);
+    if (rooms) await client.emitWithAck("join", rooms);
+    return client;
+  }
+
+  disconnect() {
+    for (const client of this.clients.splice(0)) client.disconnect();
+  }
+
+  async stop() {
+    this.disconnect();
+    await Promise.all(this.map((server) => server.kill()));
+    if (this.redis) await Promise.all([once(this.redis.child, "exit"), this.redis.child.kill("SIGKILL")]);
+    rmSync(this.folder, { recursive: true, force: true });
+  }
+}
+
+/** Starts servers that end with the test `t`. */
+export async function start(t, count, options) {
+  const servers = await Servers.start(count, options);
+  t.after(() => servers.stop());
+  return servers;
+}
+
+function connected(client) {
+  return new Promise((resolve, reject) => {
+    const end = (error) => {
+      client.off("connect", end).off("connect_error", end).io.off("close", closed);
+      if (error) reject(error);
+      else resolve();
+    };
+    // A client that is refused closes its connection itself, before it tells why.
+    const closed = (reason) => reason === "forced close" || end(new Error(reason));
+    client.on("connect", end).on("connect_error", end).io.on("close", closed);
+  });
+}
+
+/** Ends the connection of a client as a broken network does. */
+export async function cut(client) {
+  client.io.engine.close();
+  await until("the client is disconnected", () => !client.connected);
+}
+
+/** Connects a client again, as a load balancer would: to any server. */
+export function reconnect(client, server) {
+  client.io.uri = `http://127.0.0.1:${server.port}`;
+  client.io.opts.port = server.port;
+  return connected(client.connect());
+}
+
+let marks = 0;
+
+/** Waits until the clients have all that the server has sent them so far. */
+export async function drain(server, clients) {
+  const mark = (marks += 1);
+  const names = [...new Set(clients.map(({ nsp }) => nsp))];
+  await server.run(({ io }, names, mark) => names.forEach((name) => io.of(name).emit("mark", mark)), names, mark);
+  await until("the clients have the mark", () => clients.every((client) => client.got("mark").includes(mark)));
+}
+
+export const range = (count, from = 0) => Array.from({ length: count }, (_, at) => from + at);
