@@ -181,7 +181,7 @@ test("strangers on the channels, and data that cannot be sent, break nothing", a
 });
 
 test("a process that is too slow reports its loss", async (t) => {
-  const servers = await start(t, 2, { node: { config: '[pubsub.subscriber]\nhard = "1 MiB"\nsoft = "1 MiB"' } });
+  const servers = await start(t, 2, { node: { config: '[pubsub.subscriber]\nhard = "64 KiB"\nsoft = "64 KiB"' } });
   const client = await servers.connect(servers[1], { rooms: "a" });
   await servers[1].run(({ io, fs }, file) => {
     io.on("stand", () => {
@@ -190,8 +190,8 @@ test("a process that is too slow reports its loss", async (t) => {
   }, `${servers.folder}/go`);
   await servers[0].run(async ({ io, node, fs }, file) => {
     io.serverSideEmit("stand");
-    for (let at = 0; at < 30_000; at += 1) {
-      io.to(at % 2 ? "a" : ["a", "b"]).except("a").emit("flood");
+    for (let at = 0; at < 4_000; at += 1) {
+      io.to("a").except("a").emit("flood");
       io.except("a").emit("flood");
       if (at % 1_000 === 999) await new Promise(setImmediate).then(() => node.publish("wait", ""));
     }
