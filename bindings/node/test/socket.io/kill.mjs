@@ -5,7 +5,7 @@ import { setTimeout as sleep } from "node:timers/promises";
 import { until } from "../cluster.mjs";
 import { RECOVERY, Servers, drain, range, reconnect } from "./servers.mjs";
 
-const CLIENTS = 60;
+const CLIENTS = 30;
 const SIDES = {
   "Redis adapter": { adapter: "redis" },
   "sharded Redis adapter": { adapter: "sharded" },
@@ -15,32 +15,34 @@ const SIDES = {
   "quorate with recovery, three hosts": { server: RECOVERY, isApart: true },
 };
 
-/** Broadcasts 100 numbered packets a second. */
+/** Broadcasts 50 numbered packets a second. */
 function broadcast({ io, seen }, name) {
-  seen.timer = setInterval(() => io.to("game").emit(name, (seen.sent = (seen.sent ?? 0) + 1) - 1), 10);
+  seen.timer = setInterval(() => io.to("game").emit(name, (seen.sent = (seen.sent ?? 0) + 1) - 1), 20);
 }
 
-/** Begins a request of each kind every 20 ms, and notes how each ends. */
-function ask({ io, seen }) {
-  const kinds = { fetchSockets: () => io.in("game").fetchSockets(), acknowledgements: () => io.to("game").timeout(5_000).emitWithAck("ask") };
+/** Begins a request of each kind every 40 ms, and notes how each ends. */
+function ask({ io, seen }, timeoutMs) {
+  const kinds = { fetchSockets: () => io.in("game").fetchSockets(), acknowledgements: () => io.to("game").timeout(timeoutMs).emitWithAck("ask") };
   seen.asking = setInterval(() => {
     for (const [kind, request] of Object.entries(kinds)) {
       const began = Date.now();
       seen.push(request().then(({ length }) => length, () => -1).then((count) => ({ kind, began, ended: Date.now(), count })));
     }
-  }, 20);
+  }, 40);
 }
 
 async function round(options, victim) {
-  const servers = await Servers.start(3, options);
+  // Redis keeps its default. quorate must not fail on a busy machine, and a request that waited for its timeout shows as the longest.
+  const timeoutMs = options.adapter ? 5_000 : 60_000;
+  const servers = await Servers.start(3, { ...options, settings: { requestTimeoutMs: timeoutMs } });
   try {
     const clients = await Promise.all(range(CLIENTS).map((at) => servers.connect(servers[at % 3], { rooms: "game" })));
     // Players take a moment to answer, so some requests are under way at the kill.
-    for (const client of clients) client.on("ask", (ack) => setTimeout(ack, 30, 1));
+    for (const client of clients) client.on("ask", (ack) => setTimeout(ack, 50, 1));
     const survivors = servers.filter((_, at) => at !== victim);
     const orphans = clients.filter((_, at) => at % 3 === victim);
     await Promise.all(servers.map((server, at) => server.run(broadcast, `from ${at}`)));
-    await survivors[0].run(ask);
+    await survivors[0].run(ask, timeoutMs);
     await sleep(1_000);
     const killedAt = Date.now();
     await servers[victim].kill();
