@@ -16,6 +16,8 @@ use crate::time::Timestamp;
 
 /// How many possible sources are remembered beside the voters.
 const KNOWN_MAX: usize = 1024;
+/// For how long, unless they are told of again. Each dead one would delay the search for a source.
+const KNOWN_FOR: Duration = Duration::from_secs(30);
 
 /// The source of this node.
 #[derive(Clone, Copy, Debug)]
@@ -34,8 +36,8 @@ struct Inner {
     chunks: u64,
     /// The last entry that any source told to be committed, and the formation that it belongs to.
     furthest: (FormationId, u64),
-    /// Nodes of this formation that gossip or a source told of.
-    known: BTreeMap<NodeId, Placement>,
+    /// Nodes of this formation that gossip or a source told of, and when.
+    known: BTreeMap<NodeId, (Placement, Instant)>,
 }
 
 /// What this node knows of its sources.
@@ -89,16 +91,18 @@ impl Upstream {
 
     /// Where a node is reached that gossip or a source told of.
     pub(crate) fn placement(&self, node: NodeId) -> Option<Placement> {
-        self.0.lock().known.get(&node).cloned()
+        self.0.lock().known.get(&node).map(|(placement, _)| placement.clone())
     }
 
     /// Learns of nodes of this formation.
     pub(crate) fn meet(&self, nodes: impl IntoIterator<Item = (NodeId, Placement)>) -> bool {
         let mut inner = self.0.lock();
+        let now = Instant::now();
+        inner.known.retain(|_, (_, at)| now.duration_since(*at) < KNOWN_FOR);
         let before = inner.known.len();
         for (node, placement) in nodes {
             if inner.known.len() < KNOWN_MAX || inner.known.contains_key(&node) {
-                inner.known.insert(node, placement);
+                inner.known.insert(node, (placement, now));
             }
         }
         inner.known.len() > before
@@ -153,5 +157,21 @@ impl Upstream {
     pub(crate) fn vote(&self) -> Option<Vote> {
         let (_, alive) = self.0.lock().source?.told?;
         Some(alive.vote)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_node_that_nobody_tells_of_is_forgotten() {
+        let upstream = Upstream::default();
+        let [gone, stays] =
+            [1, 2].map(|number| (NodeId::from_random(number), Placement::default()));
+        upstream.meet([gone, stays.clone()]);
+        tokio::time::advance(KNOWN_FOR).await;
+        upstream.meet([stays.clone()]);
+        assert_eq!(upstream.known(), [stays.0]);
     }
 }
