@@ -6,7 +6,8 @@ import { test } from "node:test";
 import { until } from "../cluster.mjs";
 import { drain, range, start } from "./servers.mjs";
 
-const VERSION = createRequire(import.meta.url)("socket.io/package.json").version;
+const require = createRequire(import.meta.url);
+const VERSION = createRequire(require.resolve("socket.io"))("../package.json").version;
 const sorted = (values) => [...values].sort();
 const ids = (clients) => sorted(clients.map(({ id }) => id));
 const idsIn = async (server, room) => sorted(await server.run(async ({ io }, room) => (await io.in(room).fetchSockets()).map(({ id }) => id), room));
