@@ -42,7 +42,11 @@ class ClusterPresence extends Leaderboard {
     this.handle = open(options);
     this.lobby = new Lobby(this);
     this.handle.onMessage = (topic, message) => this.handleSubscription(topic, message);
+    let toldAt = -Infinity;
     this.handle.onLost = (cause, count) => {
+      // One event loses the messages of many subscriptions and peers.
+      if (count === null && performance.now() - toldAt < 1000) return;
+      if (count === null) toldAt = performance.now();
       const many = count === null ? "an unknown number of messages" : `${count} messages`;
       process.emitWarning(`${many} to this process may be lost (${cause})`, "QuorateWarning");
     };
