@@ -93,7 +93,8 @@ impl Observers {
         let all = || voters.iter().chain(&others).copied();
         let far = all().filter(|id| peers.is_far(*id)).collect();
         let close = all().filter(|id| peers.is_close(*id) && open.contains(id)).collect();
-        Field { me: self.node, leader, voters, others, lost, far, close }
+        let linked = self.links.transport.round_trips().into_iter().map(|(id, ..)| id).collect();
+        Field { me: self.node, leader, voters, others, lost, far, close, linked }
     }
 }
 

@@ -40,6 +40,8 @@ pub(crate) struct Field {
     pub(crate) far: BTreeSet<NodeId>,
     /// Those with a session that are known to be in this one.
     pub(crate) close: BTreeSet<NodeId>,
+    /// Those to which a link is up. Each other one may be dead, and cost a second.
+    pub(crate) linked: BTreeSet<NodeId>,
 }
 
 /// The sources in this region that are better than a far one: voters that do not lead, or else the observer with the lowest id. That one
@@ -64,12 +66,17 @@ pub(crate) fn attempts(field: &Field) -> Vec<Attempt> {
         });
         ids
     };
+    let linked_first = |ids: Vec<NodeId>| {
+        let mut ids = ranked(ids);
+        ids.sort_by_key(|id| (field.lost == Some(*id), !field.linked.contains(id)));
+        ids
+    };
     let known: Vec<_> = field.voters.iter().copied().filter(|id| !leads(id)).collect();
     let rest = field.others.difference(&field.voters).copied();
     let (near, mut far) = if known.iter().all(|id| *id == field.me) && field.leader.is_none() {
-        (ranked(rest.collect()), Vec::new())
+        (linked_first(rest.collect()), Vec::new())
     } else {
-        (ranked(known), ranked(rest.filter(|id| !leads(id)).collect()))
+        (ranked(known), linked_first(rest.filter(|id| !leads(id)).collect()))
     };
     far.truncate(FAR_MAX);
     let leader = field.leader.filter(|id| leads(id) && *id != field.me);
@@ -226,6 +233,16 @@ mod tests {
         let asked = attempts(&Field { leader: None, ..field(9, 1, &[], &[1, 2]) });
         assert_eq!(asked[0].urgency, Urgency::Ordinary);
         assert_eq!(asked.iter().filter(|a| a.urgency == Urgency::Ordinary).count(), 2);
+    }
+
+    #[test]
+    fn who_knows_no_voter_asks_the_living_before_the_dead() {
+        let others: Vec<_> = (10..40).collect();
+        for living in 10..40 {
+            let linked = [id(living)].into();
+            let asked = attempts(&Field { leader: None, linked, ..field(9, 1, &[], &others) });
+            assert_eq!(asked[0].source, id(living));
+        }
     }
 
     #[test]
