@@ -16,6 +16,8 @@ use crate::ids::NodeId;
 /// others, and those died too, in less.
 pub(crate) const APART_MAX: Duration = Duration::from_secs(5);
 
+/// The same where nodes come and go, and survivors can branch off instead.
+const APART_MAX_IN_FLEET: Duration = Duration::from_secs(2);
 /// For how long nodes that never had a session wait for a survivor, before they go on with what they have got.
 const NEWCOMERS_WAIT: Duration = Duration::from_secs(5);
 /// For how long the proofs must have stood before survivors branch off. Those who brought them tell of other nodes meanwhile.
@@ -289,6 +291,8 @@ fn doubt(view: &View) -> Option<Doubt> {
     }
     // If the dead were a quorum without anybody who lives, they may have handed their votes on before they died.
     let could_move = view.configurations.iter().all(|set| are_dead_a_quorum(view, set));
+    let apart_max =
+        if view.is_open_fleet && !view.is_pinned { APART_MAX_IN_FLEET } else { APART_MAX };
     let reason = match view.apart {
         _ if !view.is_current => {
             "the voters that this node knows of are dead, but it has not caught up".to_owned()
@@ -300,8 +304,8 @@ fn doubt(view: &View) -> Option<Doubt> {
             "the majority is dead, and another node may have gone on".to_owned()
         }
         None => "the majority is dead, and this node has had no leader since its start".to_owned(),
-        Some(apart) if could_move && apart > APART_MAX => format!(
-            "the majority is dead, and this node was apart from it for {apart:?} before, more than {APART_MAX:?}"
+        Some(apart) if could_move && apart > apart_max => format!(
+            "the majority is dead, and this node was apart from it for {apart:?} before, more than {apart_max:?}"
         ),
         Some(_) => return None,
     };
