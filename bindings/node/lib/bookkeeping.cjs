@@ -54,9 +54,14 @@ class Bookkeeping {
     );
   }
 
-  /** Makes no write again that has failed until now. */
-  forget() {
-    this.open.clear();
+  /**
+   * Makes no write again that has failed until now.
+   *
+   * @param {string} [subject] only those for this one
+   */
+  forget(subject) {
+    if (subject === undefined) this.open.clear();
+    else this.open.delete(subject);
   }
 }
 

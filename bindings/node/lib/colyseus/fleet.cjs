@@ -120,7 +120,11 @@ class Fleet {
     driver.remove = (/** @type {string} */ roomId) => (this.matches.has(roomId) ? this.unlist(roomId) : remove(roomId));
     // A former owner that wakes can bring its row back for a moment.
     const replacing = (/** @type {Function} */ write) => async (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
-      if (this.#arrivals.has(row.roomId) && (isNew || write === insert)) await remove(row.roomId);
+      if (this.#arrivals.has(row.roomId) && (isNew || write === insert)) {
+        // No removal may be made again after an outage: by then the row is the new one, or that of a later owner.
+        driver.handle.books.forget(`room ${row.roomId}`);
+        await driver.handle.driverRemove(row.roomId);
+      }
       return write(row, isNew);
     };
     driver.insert = replacing(insert);
@@ -129,7 +133,8 @@ class Fleet {
 
   /** Removes the listing of a room if it is that of this process. @param {string} roomId @returns {Promise<boolean>} */
   unlist(roomId) {
-    return this.driver.handle.drive("removeOf", roomId, this.matchMaker.processId);
+    const { handle } = this.driver;
+    return handle.books.keep(`room ${roomId}`, handle.drive("removeOf", roomId, this.matchMaker.processId), false, () => this.unlist(roomId));
   }
 
   /** @param {any} server @param {import("node:http").Server} http */
