@@ -113,6 +113,8 @@ impl World {
             self.count(what);
             if is_founded {
                 self.judge_founding(number, node, formation);
+            } else {
+                self.judge_recovery(number, node, formation);
             }
         }
         Some(history)
@@ -135,6 +137,26 @@ impl World {
         };
         if let Some(other) = self.hosts.iter().find(was_in_reach).map(|host| host.number) {
             self.find(format!("founding: n{number} founded {formation} beside that of n{other}"));
+        }
+    }
+
+    /// Finds survivors that went on by default while a majority of their voters lived. One of two processes of a machine may.
+    fn judge_recovery(&mut self, number: usize, founder: NodeId, formation: FormationId) {
+        let Some((before, voters)) = self.invariants.origin(formation, founder) else { return };
+        let is_there = |voter: &&NodeId| {
+            let is_alive = self.seats.iter().any(|seat| seat.id == Some(**voter));
+            let is_in = self.invariants.standing(**voter).is_some_and(|it| it.formation == before);
+            is_alive && is_in || **voter == founder
+        };
+        let has_majority =
+            |set: &BTreeSet<NodeId>| set.iter().filter(is_there).count() > set.len() / 2;
+        let is_here = |voter: &NodeId| {
+            let life = self.fleet.watch.lives.get(voter);
+            life.is_some_and(|life| life.machine == self.machine_of(number))
+        };
+        let is_pair = voters.iter().all(|set| set.len() <= 2 && set.iter().all(is_here));
+        if !self.plan().continues && !is_pair && voters.iter().all(has_majority) {
+            self.find(format!("proof: n{number} began {formation} while most of {voters:?} live"));
         }
     }
 

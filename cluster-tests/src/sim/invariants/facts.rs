@@ -220,6 +220,8 @@ pub(super) struct Ledger {
     pub(super) by_leader: BTreeMap<(u64, NodeId), Mark>,
     /// The earliest formation from which it descends without a branch or the loss of a write.
     pub(super) history: FormationId,
+    /// The formation in which the node was that began it.
+    pub(super) parent: FormationId,
     /// The next epoch of its branch, and the index behind which that began.
     pub(super) successor: Option<(FormationId, u64)>,
 }
@@ -324,7 +326,7 @@ impl Facts {
                     history = parent.history;
                 }
             }
-            self.formations.insert(own, Ledger { history, ..Ledger::default() });
+            self.formations.insert(own, Ledger { history, parent: before, ..Ledger::default() });
         }
         let ledger = self.formations.entry(own).or_default();
         match seen {

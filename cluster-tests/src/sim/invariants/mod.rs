@@ -150,6 +150,17 @@ impl Invariants {
         })
     }
 
+    /// Tells from which formation a node has begun another, and who voted there as far as it knew.
+    #[must_use]
+    pub fn origin(
+        &self,
+        formation: FormationId,
+        founder: NodeId,
+    ) -> Option<(FormationId, &[BTreeSet<NodeId>])> {
+        let parent = self.facts.formations.get(&formation)?.parent;
+        Some((parent, self.facts.former.get(&(parent, founder))?.quorums().next()?))
+    }
+
     /// Where processes get their witnesses.
     #[must_use]
     pub fn eyes(&self) -> Eyes {
