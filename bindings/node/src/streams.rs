@@ -29,10 +29,11 @@ use crate::value::{Failure, Value};
 const READ_MAX: usize = 16 * 1024;
 
 type Shared = Arc<Mutex<ByteStream>>;
+type Open = BTreeMap<i64, (Shared, watch::Sender<()>)>;
 
 /// The last number that was given, and each stream with what ends its calls by being dropped.
 #[derive(Default)]
-pub(crate) struct Streams(Mutex<(i64, BTreeMap<i64, (Shared, watch::Sender<()>)>)>);
+pub(crate) struct Streams(Mutex<(i64, Open)>);
 
 impl Streams {
     /// Keeps a stream. Gives its number and the node at its other end.

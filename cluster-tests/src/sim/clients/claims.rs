@@ -150,7 +150,7 @@ impl Owner<'_> {
         let save = (epoch, self.ground.value() + 100);
         let command = ClaimCommand::Save { name: self.name.into(), epoch, state: encode(save) };
         let asking = self.node.command(Command::Claim(command));
-        self.save(save, async { asking.await == Ok(Reply::Integer(1)) }).await;
+        Box::pin(self.save(save, async { asking.await == Ok(Reply::Integer(1)) })).await;
     }
 }
 
