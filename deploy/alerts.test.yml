@@ -28,3 +28,13 @@ tests:
           - exp_labels: { severity: warning, instance: a, cause: slow }
             exp_annotations: { summary: "subscribers on a lost messages; cause: slow" }
       - { eval_time: 90s, alertname: QuorateMessagesLostUncounted, exp_alerts: [] }
+  - interval: 1m
+    input_series:
+      - { series: 'quorate_problems{instance="a"}', values: "0 2x8" }
+      - { series: 'quorate_problems{instance="b"}', values: "0 0 0 0 0 1 1 1 0 0" }
+    alert_rule_test:
+      - eval_time: 7m
+        alertname: QuorateProblems
+        exp_alerts:
+          - exp_labels: { severity: warning, instance: a }
+            exp_annotations: { summary: "a has a silent seed, a blocked link or a split: `quorate status` names it" }

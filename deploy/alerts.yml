@@ -22,6 +22,13 @@ groups:
         labels: { severity: warning }
         annotations:
           summary: "fewer nodes are alive than have a vote, as {{ $labels.instance }} sees it: one more death may stop writes"
+      # A machine that has left may stay in DNS for some minutes.
+      - alert: QuorateProblems
+        expr: quorate_problems > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: "{{ $labels.instance }} has a silent seed, a blocked link or a split: `quorate status` names it"
       - alert: QuorateRequestsFail
         expr: rate(quorate_requests_failed_total[5m]) > 0.01 * rate(quorate_request_duration_seconds_count[5m])
         for: 2m

@@ -1,11 +1,9 @@
-// A small Colyseus game: rooms in which players count together. Its processes find each other's rooms through quorate's Redis port.
-//   npm install && NODES=10.0.0.1,10.0.0.2,10.0.0.3 REDIS_PASSWORD_FILE=resp.password node game.mjs
-import { readFileSync } from "node:fs";
+// A small Colyseus game: rooms in which players count together. Its processes are the cluster, and find each other by QUORATE_URL.
+//   cp ../../bindings/node/npm/*.tgz . && npm install ./*.tgz && node game.mjs      (`npm run pack` in bindings/node makes the tarballs)
 import { createServer } from "node:http";
 import { matchMaker, Room, Server } from "@colyseus/core";
-import { RedisDriver } from "@colyseus/redis-driver";
-import { RedisPresence } from "@colyseus/redis-presence";
 import { WebSocketTransport } from "@colyseus/ws-transport";
+import { ClusterDriver, ClusterPresence, Node } from "quorate";
 
 class Counter extends Room {
   maxClients = 8;
@@ -16,30 +14,30 @@ class Counter extends Room {
   }
 }
 
-const port = Number(process.env.PORT ?? 2567);
-const passwordFile = process.env.REDIS_PASSWORD_FILE;
-const password = passwordFile && readFileSync(passwordFile, "utf8").trim();
-// Every node answers as a Sentinel, so the game moves to another node when its own dies.
-const sentinels = (process.env.NODES ?? "127.0.0.1:6379").split(",").map((address) => {
-  const [host, port = 6379] = address.split(":");
-  return { host, port: Number(port) };
-});
-// A dead machine refuses nothing; it is silent. The timeouts, and listening for a new master, end the wait for it.
-const redis = { sentinels, name: "mymaster", password, sentinelPassword: password, connectTimeout: 2000, sentinelCommandTimeout: 2000, failoverDetector: true };
+const presence = new ClusterPresence();
+const driver = new ClusterDriver(presence);
+// Colyseus 0.16 does not wait for the cluster by itself.
+await driver.boot();
 
-const http = createServer(async (request, response) => {
-  const rooms = await matchMaker.query({});
-  response.setHeader("content-type", "text/plain");
-  response.end(`${rooms.length} rooms in all processes; this one is ${matchMaker.processId}\n`);
-});
+/** The address by which this machine reaches the others. */
+async function ownHost() {
+  const node = new Node(presence);
+  const { address } = (await node.status()).node;
+  await node.leave();
+  return address.replace(/:\d+$/, "");
+}
+
+// PM2 numbers the processes of a machine.
+const port = Number(process.env.PORT ?? 2567) + Number(process.env.NODE_APP_INSTANCE ?? 0);
+const http = createServer((_request, response) => response.end(`process ${matchMaker.processId}\n`));
 const server = new Server({
   transport: new WebSocketTransport({ server: http }),
-  presence: new RedisPresence(redis),
-  driver: new RedisDriver(redis),
+  presence,
+  driver,
   // Any process finds a seat for a player, who then connects to the process that has the room.
-  publicAddress: `${process.env.PUBLIC_HOST ?? "127.0.0.1"}:${port}`,
+  publicAddress: `${process.env.PUBLIC_HOST || (await ownHost())}:${port}`,
 });
 server.define("counter", Counter);
 await server.listen(port);
-await matchMaker.createRoom("counter", {});
+process.send?.("ready");
 console.log(`the game listens on port ${port}`);

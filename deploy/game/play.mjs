@@ -1,5 +1,5 @@
 // Tries the game: one player enters through each process, and all must count together in one room.
-//   npm install && node play.mjs http://127.0.0.1:2567 http://127.0.0.1:2568
+//   node play.mjs http://127.0.0.1:2567 http://127.0.0.1:2568
 import { Client } from "colyseus.js";
 
 setTimeout(() => {

@@ -1,14 +1,12 @@
-# A game whose processes are the cluster: each embeds a node through the npm package `quorate`, and there is no other server.
+# A game whose processes are the cluster, with an autoscaler. There is no other server.
 #   sh deploy/secrets.sh && kubectl create secret generic game --from-file=deploy/secrets && kubectl apply -f deploy/kubernetes/game.yaml
-# `image` is that of your game, which listens on port 2567 and starts its server with
-#   const presence = new ClusterPresence({ listen: "0.0.0.0:7370", advertise: `${process.env.ADDRESS}:7370`, bootstrapExpect: 3,
-#     seeds: process.env.SEEDS.split(","), secretFile: "/run/secrets/quorate/cluster", name: process.env.POD, host: process.env.MACHINE });
-#   new Server({ presence, driver: new ClusterDriver(presence) })
+# Set `image` to that of your game, or of deploy/game/Containerfile. docs/deploying.md says how players reach the pods.
 apiVersion: v1
 kind: Service
 metadata:
   name: game-nodes
 spec:
+  # The host of the URL. It lists pods before they are ready, because they get ready only by meeting.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app: game }
@@ -24,14 +22,28 @@ spec:
   selector:
     matchLabels: { app: game }
 ---
-apiVersion: apps/v1
-kind: StatefulSet
+apiVersion: autoscaling/v2
+kind: HorizontalPodAutoscaler
 metadata:
   name: game
 spec:
-  serviceName: game-nodes
-  replicas: 3
-  podManagementPolicy: Parallel
+  scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: game }
+  # Three bear the loss of one. With fewer, add ?lost_majority=continue to the URL.
+  minReplicas: 3
+  maxReplicas: 30
+  metrics:
+    - { type: Resource, resource: { name: cpu, target: { type: Utilization, averageUtilization: 60 } } }
+  behavior:
+    # Pods that outlast their grace period are killed. Several at once could be most of the voters.
+    scaleDown:
+      policies: [{ type: Pods, value: 1, periodSeconds: 30 }]
+---
+apiVersion: apps/v1
+kind: Deployment
+metadata:
+  name: game
+spec:
+  strategy: { rollingUpdate: { maxSurge: 1, maxUnavailable: 0 } }
   selector:
     matchLabels: { app: game }
   template:
@@ -42,14 +54,15 @@ spec:
       terminationGracePeriodSeconds: 300
       automountServiceAccountToken: false
       securityContext: { runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }
+      # A node takes its pod for a machine, and cannot see which pods share a real one.
+      topologySpreadConstraints:
+        - { maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: { matchLabels: { app: game } } }
       containers:
         - name: game
           image: my-game
           env:
-            - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-            - { name: MACHINE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-            - { name: ADDRESS, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
-            - { name: SEEDS, value: "game-0.game-nodes:7370,game-1.game-nodes:7370,game-2.game-nodes:7370" }
+            - { name: SECRET, valueFrom: { secretKeyRef: { name: game, key: cluster } } }
+            - { name: QUORATE_URL, value: "quorate://$(SECRET)@game-nodes" }
           ports:
             - { name: game, containerPort: 2567 }
             - { name: cluster, containerPort: 7370, protocol: UDP }
@@ -59,6 +72,7 @@ spec:
             limits: { memory: 1Gi }
           securityContext: { allowPrivilegeEscalation: false, capabilities: { drop: [ALL] } }
           volumeMounts:
-            - { name: secrets, mountPath: /run/secrets/quorate, readOnly: true }
+            - { name: tmp, mountPath: /tmp }
       volumes:
-        - { name: secrets, secret: { secretName: game, defaultMode: 0440, items: [{ key: cluster, path: cluster }] } }
+        # A container that restarts finds the lock and the journal of the one before.
+        - { name: tmp, emptyDir: {} }

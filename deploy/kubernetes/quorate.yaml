@@ -8,7 +8,7 @@ metadata:
   name: quorate-nodes
   labels: { app: quorate }
 spec:
-  # Names for each node, also before it is ready: the first ones need them to meet.
+  # The host of the URL. It lists pods before they are ready, because they get ready only by meeting.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app: quorate }
@@ -43,13 +43,10 @@ metadata:
 data:
   node.toml: |
     [cluster]
-    id = "game"
-    secret_file = "/run/secrets/quorate/cluster"
+    # Clusters with data folders never merge. With the number of replicas here, a late DNS answer at the first start cannot make two.
     bootstrap_expect = 3
 
     [node]
-    listen = "0.0.0.0:7370"
-    seeds = ["quorate-0.quorate-nodes:7370", "quorate-1.quorate-nodes:7370", "quorate-2.quorate-nodes:7370"]
     data_dir = "/data"
 
     [resp]
@@ -87,11 +84,12 @@ spec:
       containers:
         - name: quorate
           image: quorate
-          args: [serve, --config, /etc/quorate/node.toml, --name, $(POD), --host, $(MACHINE), --advertise, "$(ADDRESS):7370"]
+          args: [serve, --config, /etc/quorate/node.toml, --name, $(POD), --host, $(MACHINE)]
           env:
             - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: MACHINE, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
-            - { name: ADDRESS, valueFrom: { fieldRef: { fieldPath: status.podIP } } }
+            - { name: SECRET, valueFrom: { secretKeyRef: { name: quorate, key: cluster } } }
+            - { name: QUORATE_URL, value: "quorate://$(SECRET)@quorate-nodes/game" }
           ports:
             - { name: cluster, containerPort: 7370, protocol: UDP }
             - { name: redis, containerPort: 6379 }
