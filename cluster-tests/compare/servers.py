@@ -2,6 +2,7 @@
 import json
 import os
 import re
+import secrets
 import shutil
 import socket
 import subprocess
@@ -27,9 +28,15 @@ def until(what, condition, seconds=90):
     raise AssertionError(f"waited in vain for {what}")
 
 
-def free_ports(count):
-    listeners = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    return [listener.getsockname()[1] for listener in listeners]
+def bound(kind):
+    """A socket on a free port."""
+    one = socket.socket(type=kind)
+    one.bind(("127.0.0.1", 0))
+    return one
+
+
+def free_ports(count, kind=socket.SOCK_STREAM):
+    return [one.getsockname()[1] for one in [bound(kind) for _ in range(count)]]
 
 
 def http(url, body=None):
@@ -81,8 +88,10 @@ def printed(process, pattern):
 class Cluster(Servers):
     def node(self, *flags):
         seeds = [word for one in self if one.poll() is None for word in ("--seed", one.address)]
-        doors = ["--resp", "127.0.0.1:0", "--http", "127.0.0.1:0"]
-        node = self.start(QUORATE, "serve", "--secret-file", self.folder / "secret", *doors, *seeds, *flags)
+        return self.serve(QUORATE, "serve", "--secret-file", self.folder / "secret", *seeds, *flags)
+
+    def serve(self, *words):
+        node = self.start(*words, "--resp", "127.0.0.1:0", "--http", "127.0.0.1:0")
         ready = printed(node, r"ready node=(\S+) cluster=(\S+) resp=\S+:(\d+) http=(\S+)\n")
         node.id, node.address, node.port, node.url = ready[1], ready[2], int(ready[3]), f"http://{ready[4]}"
         return node
@@ -100,6 +109,23 @@ class Cluster(Servers):
         node.wait()
         self[self.index(node)] = self.node("--listen", node.address, "--bootstrap-expect", len(self))
         until("all nodes to vote", self.is_whole)
+
+
+class Fleet(Cluster):
+    """Nodes of one QUORATE_URL. Each counts as a machine of its own: it shares no host name and no lock folder."""
+
+    def __init__(self, seeds, voters):
+        hosts = ",".join(f"127.0.0.1:{port}" for port in seeds)
+        self.setting, self.voters = f"QUORATE_URL=quorate://{secrets.token_hex(32)}@{hosts}?voters={voters}", voters
+
+    def machine(self, port, *flags):
+        folder = self.folder / f"machine-{len(self.started)}"
+        folder.mkdir()
+        return self.serve("env", self.setting, f"TMPDIR={folder}", QUORATE, "serve", "--host", folder.name, "--listen", f"127.0.0.1:{port}", *flags)
+
+    def is_whole(self):
+        states, ids = [http(f"{one.url}/status") for one in self], {one.id for one in self}
+        return all(state["node"]["state"] == "ready" and len(state["voters"]) == self.voters and ids >= set(state["voters"]) for state in states)
 
 
 @contextmanager
