@@ -41,6 +41,7 @@ const answers = {
   ownRooms: () => matchMaker.stats.local.roomCount,
   query: (conditions, sort) => matchMaker.query(conditions, sort),
   create: (name, options) => matchMaker.createRoom(name, options),
+  createHere: (name, options) => matchMaker.handleCreateRoom(name, options),
   call: (roomId, method, args) => matchMaker.remoteRoomCall(roomId, method, args),
   owns: (roomId) => matchMaker.getLocalRoomById(roomId) !== undefined,
   lock: (roomId, locked) => matchMaker.remoteRoomCall(roomId, locked ? "lock" : "unlock"),
@@ -57,6 +58,7 @@ const answers = {
     const error = await matchMaker.remoteRoomCall(roomId, "addScore", [0]).then(() => null, (error) => String(error.message));
     return [performance.now() - begin, error];
   },
+  status: () => matchMaker.presence.handle.status(),
   usage: () => ({ memory: process.memoryUsage(), cpu: process.cpuUsage() }),
   exit: () => leave(),
 };
@@ -66,8 +68,10 @@ async function leave() {
   process.exit(0);
 }
 
+const place = JSON.parse(process.argv[2]);
+const ip = place.ip ?? "127.0.0.1";
 const free = await new Promise((resolve) => {
-  const probe = createServer().listen(0, "127.0.0.1", () => {
+  const probe = createServer().listen(0, ip, () => {
     const { port } = probe.address();
     probe.close(() => resolve(port));
   });
@@ -75,12 +79,12 @@ const free = await new Promise((resolve) => {
 const server = new Server({
   greet: false,
   transport: new WebSocketTransport(),
-  ...(await services(JSON.parse(process.argv[2]))),
-  publicAddress: `127.0.0.1:${free}`,
+  ...(await services(place)),
+  publicAddress: `${ip}:${free}`,
 });
 server.define("game", GameRoom).filterBy(["mode"]).enableRealtimeListing();
 server.define("lobby", LobbyRoom);
-await server.listen(free, "127.0.0.1");
+await server.listen(free, ip);
 
 process.on("message", async ({ id, method, args }) => {
   try {
@@ -91,4 +95,4 @@ process.on("message", async ({ id, method, args }) => {
   }
 });
 process.on("disconnect", () => process.exit(0));
-process.send({ ready: `ws://127.0.0.1:${free}`, processId: matchMaker.processId });
+process.send({ ready: `ws://${ip}:${free}`, processId: matchMaker.processId });

@@ -55,14 +55,18 @@ export async function until(check) {
 const children = new Set();
 process.once("exit", () => children.forEach((child) => child.kill("SIGKILL")));
 
-/** A game process at a place (see `place.mjs`). The place may name another `file`, and words that `enter` a namespace. */
-export async function start(place) {
+/**
+ * A game process at a place (see `place.mjs`). The place may name another `file`, and words that `enter` a namespace.
+ * `log` gets all that the process prints.
+ */
+export async function start(place, { env, log, deadline = 30_000 } = {}) {
   const child = fork(fileURLToPath(new URL(place.file ?? "game.mjs", import.meta.url)), [JSON.stringify(place)], {
     ...(place.enter && { execPath: place.enter[0], execArgv: [...place.enter.slice(1), process.execPath] }),
     stdio: ["ignore", "pipe", "pipe", "ipc"],
+    env,
   });
   let output = "";
-  for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => (output += text));
+  for (const stream of [child.stdout, child.stderr]) stream.on("data", (text) => ((output += text), log?.(text)));
   const waiting = new Map();
   child.once("exit", () => waiting.forEach(({ fail }) => place.file && fail(new Error("the game process has ended"))));
   let asked = 0;
@@ -70,7 +74,7 @@ export async function start(place) {
   ended.then(() => children.delete(child));
   children.add(child);
   const ready = await within(
-    30_000,
+    deadline,
     new Promise((resolve, reject) => {
       ended.then(({ code, signal }) => reject(new Error(`the game process ended with ${code ?? signal}:\n${output}`)));
       child.on("message", (message) => {

@@ -7,7 +7,7 @@ const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
 /** A player in a room who says something, waits for the answer, and says the next. */
 class Talker {
-  constructor(room) {
+  constructor(room, pauseMs) {
     this.room = fragile(quiet(room));
     this.count = 0;
     this.longest = 0;
@@ -18,7 +18,7 @@ class Talker {
     room.onMessage("echo", () => {
       this.longest = Math.max(this.longest, performance.now() - this.since);
       this.count++;
-      if (!this.isDone) this.timer = setTimeout(() => this.say(), 20);
+      if (!this.isDone) this.timer = setTimeout(() => this.say(), pauseMs);
     });
     this.say();
   }
@@ -44,7 +44,7 @@ class Talker {
   }
 }
 
-export const talk = (room) => new Talker(room);
+export const talk = (room, pauseMs = 20) => new Talker(room, pauseMs);
 
 /** Players who enter by joinOrCreate, talk once and leave, through whichever of the processes they meet. */
 export class Visitors {
