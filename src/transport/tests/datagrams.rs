@@ -155,7 +155,7 @@ async fn what_no_node_sends_is_counted_and_nothing_else() {
     let network = MemoryNetwork::new(1);
     let (one, two, mut datagrams) = linked(&network).await;
     let link = one.0.0.links.to(&TWO).unwrap();
-    for bytes in [&b""[..], b"\xff", b"body\x07", b"body\xc8"] {
+    for bytes in [&b""[..], b"\xff", b"body\x08", b"body\xc8"] {
         link.connection.send_datagram(Bytes::copy_from_slice(bytes)).unwrap();
     }
     one.datagram(&TWO, Class::Publish, body(3, 4)).unwrap();
