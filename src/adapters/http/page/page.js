@@ -132,7 +132,7 @@ function leaveOutOld({ status }) {
 async function showHistory(view) {
   const count = view.nodes.reduce((sum, node) => sum + (node.report?.happenings ?? 0), 0);
   if (count === happenings) return;
-  const all = await ask("/page/history");
+  const all = await ask("page/history");
   [happenings, happened] = [count, all];
   const [items, nothing] = at("history").querySelectorAll("ol, p");
   nothing.hidden = all.length > 0;
@@ -143,7 +143,7 @@ async function showHistory(view) {
 async function showRooms() {
   rooms.asked = Date.now();
   const find = rooms.find ? `/${encodeURIComponent(rooms.find)}` : "";
-  const told = await ask(`/page/rooms/${rooms.from}${find}`);
+  const told = await ask(`page/rooms/${rooms.from}${find}`);
   at("rooms").hidden = told.total === 0;
   write(at("rooms-summary"), `${number(told.players)} players in ${number(told.total)} rooms: ${told.kinds.slice(0, 8).map(({ name, rooms: count }) => `${number(count)} ${name || "unnamed"}`).join(", ")}`);
   const body = (cells) => h("tr", {}, cells.map(([text, name]) => h("td", { class: name }, text)));
@@ -185,7 +185,7 @@ async function findKey(event) {
   const found = at("found");
   found.hidden = false;
   try {
-    const all = describe(await ask(`/page/key/${encodeURIComponent(name)}`));
+    const all = describe(await ask(`page/key/${encodeURIComponent(name)}`));
     found.replaceChildren(...all.map((one) => notice({ level: "plain", ...one })));
   } catch (error) {
     found.replaceChildren(notice({ level: "bad", title: "The search failed", cause: error.message }));
@@ -193,7 +193,7 @@ async function findKey(event) {
 }
 
 async function look() {
-  const view = await ask("/page/cluster");
+  const view = await ask("page/cluster");
   await showHistory(view);
   leaveOutOld(view);
   figures.take(view, Date.now());

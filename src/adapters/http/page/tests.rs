@@ -54,11 +54,10 @@ async fn page_and_its_data_are_served_to_this_machine() {
     let (head, page) = get(&server, "/", "Host: localhost").await;
     assert!(head.contains("content-security-policy: default-src 'none';"), "{head}");
     assert!(page.starts_with("<!doctype html>"));
-    for file in page.split(['"']).filter(|word| word.starts_with("/page/")) {
-        assert!(
-            get(&server, file, "Host: localhost").await.0.starts_with("HTTP/1.1 200"),
-            "{file}"
-        );
+    assert!(!page.contains("=\"/"), "a game may mount the page under any path");
+    for file in page.split(['"']).filter(|word| word.starts_with("page/")) {
+        let (head, _) = get(&server, &format!("/{file}"), "Host: localhost").await;
+        assert!(head.starts_with("HTTP/1.1 200"), "{file}");
     }
     assert!(get(&server, "/page/nothing", "Host: localhost").await.0.contains("404"));
     assert!(get(&server, "/", "Host: evil.example").await.0.contains("403"));
