@@ -16,7 +16,7 @@ use crate::node::system;
 /// Writes the metrics of one moment.
 pub(super) fn text(status: &Status) -> String {
     let mut out = String::with_capacity(2_048);
-    let Status { node, cluster, raft, .. } = status;
+    let Status { node, cluster, .. } = status;
     let labels = [
         ("id", node.id.to_string()),
         ("name", node.name.clone()),
@@ -26,56 +26,43 @@ pub(super) fn text(status: &Status) -> String {
     let labels: Vec<String> =
         labels.iter().map(|(name, value)| format!("{name}=\"{}\"", escaped(value))).collect();
     let info = format!("quorate_node_info{{{}}}", labels.join(","));
-    gauge(&mut out, &info, "Who this node is; always 1.", 1);
+    let help = "The id, name, cluster and version of this node, as labels; always 1.";
+    gauge(&mut out, &info, help, 1);
     let is_ready = u64::from(node.state == State::Ready);
-    gauge(&mut out, "quorate_ready", "Whether this node can serve.", is_ready);
+    let help = "1 if this node is in sync and can serve requests, else 0.";
+    gauge(&mut out, "quorate_ready", help, is_ready);
     if let Some(expires) = node.certificate_expires_ms {
         let name = "quorate_certificate_expiry_timestamp_seconds";
-        gauge(&mut out, name, "When this node's certificate expires, since 1970.", expires / 1_000);
+        let help = "When the certificate of this node expires, in Unix seconds.";
+        gauge(&mut out, name, help, expires / 1_000);
     }
-    let is_leader = u64::from(raft.role == Role::Leader);
-    gauge(&mut out, "quorate_raft_is_leader", "Whether this node leads.", is_leader);
-    let has = "Whether this node knows a leader that a majority follows.";
-    gauge(&mut out, "quorate_raft_has_leader", has, has_leader(status));
-    gauge(&mut out, "quorate_raft_term", "The Raft term.", raft.term);
-    counter(
-        &mut out,
-        "quorate_raft_applied_total",
-        "Index of the last applied entry.",
-        raft.applied,
-    );
-    gauge(&mut out, "quorate_raft_lag", "Entries of the log yet to be applied.", raft.lag);
-    let entries = "Entries in the log in memory.";
-    gauge(&mut out, "quorate_raft_log_entries", entries, raft.log_entries);
-    gauge(&mut out, "quorate_raft_log_bytes", "Bytes of those entries.", raft.log_bytes);
-    let follow = &status.follow;
-    let entries = "Committed entries that the source has told of and this node has yet to apply.";
-    gauge(&mut out, "quorate_follow_lag_entries", entries, follow.lag_entries);
-    let delay = "Milliseconds from the leader's stamp to the application here, 99 of 100 entries.";
-    gauge(&mut out, "quorate_follow_delay_p99_ms", delay, follow.delay_p99_ms);
-    let (name, delay) = ("quorate_follow_delay_p99_seconds", "The same in seconds.");
-    head(&mut out, "gauge", name, delay);
-    let (seconds, millis) = (follow.delay_p99_ms / 1_000, follow.delay_p99_ms % 1_000);
-    sample(&mut out, name, format_args!("{seconds}.{millis:03}"));
-    gauge(&mut out, "quorate_followers", "Nodes that this one feeds.", follow.feeds);
-    gauge(&mut out, "quorate_voters", "Nodes that vote.", count(status.voters.len()));
+    log(&mut out, status);
+    let help = "Nodes of the cluster that vote in Raft.";
+    gauge(&mut out, "quorate_voters", help, count(status.voters.len()));
     let alive = status.members.iter().filter(|member| member.alive).count();
-    gauge(&mut out, "quorate_members_alive", "Nodes believed to be alive.", count(alive));
-    gauge(&mut out, "quorate_members", "Nodes that are known.", count(status.members.len()));
-    gauge(&mut out, "quorate_sessions", "Open sessions in the replicated state.", status.sessions);
-    let bound = "Keys, fields, members and shares that go with their session.";
+    let help = "Members that this node believes to be alive.";
+    gauge(&mut out, "quorate_members_alive", help, count(alive));
+    let help = "Members that this node knows, alive or not.";
+    gauge(&mut out, "quorate_members", help, count(status.members.len()));
+    let help = "Processes with an open session in the cluster.";
+    gauge(&mut out, "quorate_sessions", help, status.sessions);
+    let bound =
+        "Keys, fields, members and counter shares that are removed when their session ends.";
     gauge(&mut out, "quorate_bound", bound, status.bound);
-    gauge(&mut out, "quorate_waiting", "Clients that wait for a list element.", status.waiting);
-    gauge(&mut out, "quorate_cluster_epoch", "The epoch of the cluster.", cluster.epoch);
-    let help = "Silent seeds, blocked links and splits that the status of this node names.";
+    let help = "Clients in the whole cluster that wait in a blocking command such as BLPOP.";
+    gauge(&mut out, "quorate_waiting", help, status.waiting);
+    let help = "The epoch of the cluster; it grows with each recovery from a lost majority.";
+    gauge(&mut out, "quorate_cluster_epoch", help, cluster.epoch);
+    let help =
+        "Network problems that /status lists on this node: silent seeds, blocked links, splits.";
     gauge(&mut out, "quorate_problems", help, count(status.problems.len()));
     requests(&mut out, &status.requests);
     let MessagesStatus { published, unreliable, delivered } = status.messages;
-    let help = "Messages published on this node, the unreliable ones apart.";
+    let help = "Messages published on this node, not counting unreliable ones.";
     counter(&mut out, "quorate_messages_published_total", help, published);
     let help = "Unreliable messages published on this node.";
     counter(&mut out, "quorate_messages_unreliable_total", help, unreliable);
-    let help = "Messages handed to subscriptions of this node.";
+    let help = "Messages delivered to subscriptions on this node.";
     counter(&mut out, "quorate_messages_delivered_total", help, delivered);
     state(&mut out, status);
     lanes(&mut out, &status.lanes);
@@ -84,15 +71,49 @@ pub(super) fn text(status: &Status) -> String {
     out
 }
 
+/// Writes the state of Raft, and how far this node has followed the log.
+fn log(out: &mut String, status: &Status) {
+    let raft = &status.raft;
+    let is_leader = u64::from(raft.role == Role::Leader);
+    let help = "1 if this node is the Raft leader, else 0.";
+    gauge(out, "quorate_raft_is_leader", help, is_leader);
+    let has = "1 if this node knows a leader that a majority follows, else 0.";
+    gauge(out, "quorate_raft_has_leader", has, has_leader(status));
+    let help = "The current Raft term; it grows with each election.";
+    gauge(out, "quorate_raft_term", help, raft.term);
+    let help = "Index of the last log entry that this node has applied.";
+    counter(out, "quorate_raft_applied_total", help, raft.applied);
+    let help = "Log entries that this node holds and has not applied yet.";
+    gauge(out, "quorate_raft_lag", help, raft.lag);
+    let entries = "Raft log entries that this node holds in memory.";
+    gauge(out, "quorate_raft_log_entries", entries, raft.log_entries);
+    let help = "Bytes of the Raft log entries that this node holds in memory.";
+    gauge(out, "quorate_raft_log_bytes", help, raft.log_bytes);
+    let follow = &status.follow;
+    let entries = "Committed log entries that this observer knows of and has not applied yet.";
+    gauge(out, "quorate_follow_lag_entries", entries, follow.lag_entries);
+    let delay = "Delay from the leader's timestamp on a log entry until this observer applies it: 99th percentile, in milliseconds.";
+    gauge(out, "quorate_follow_delay_p99_ms", delay, follow.delay_p99_ms);
+    let name = "quorate_follow_delay_p99_seconds";
+    let delay = "Delay from the leader's timestamp on a log entry until this observer applies it: 99th percentile, in seconds.";
+    head(out, "gauge", name, delay);
+    let (seconds, millis) = (follow.delay_p99_ms / 1_000, follow.delay_p99_ms % 1_000);
+    sample(out, name, format_args!("{seconds}.{millis:03}"));
+    let help = "Observers to which this node relays the log.";
+    gauge(out, "quorate_followers", help, follow.feeds);
+}
+
 /// Writes how many keys the state has, its size and its limit.
 fn state(out: &mut String, status: &Status) {
     head(out, "gauge", "quorate_keys", "Keys by type, in all databases.");
     for (kind, count) in &status.keys {
         sample(out, &format!("quorate_keys{{type=\"{kind}\"}}"), count);
     }
-    gauge(out, "quorate_state_bytes", "The size of the state.", status.state_bytes);
+    let help = "Size of the replicated state, as counted against cluster.state_max.";
+    gauge(out, "quorate_state_bytes", help, status.state_bytes);
     if let Some(limit) = status.state_max_bytes {
-        gauge(out, "quorate_state_max_bytes", "The limit on that size.", limit);
+        let help = "Limit on the size of the replicated state (cluster.state_max).";
+        gauge(out, "quorate_state_max_bytes", help, limit);
     }
 }
 
@@ -104,7 +125,7 @@ fn has_leader(status: &Status) -> u64 {
 /// Writes how long requests took, as a histogram, and how many failed.
 fn requests(out: &mut String, own: &RequestsStatus) {
     let name = "quorate_request_duration_seconds";
-    let help = "How long requests took; each of several that came together has the time of all.";
+    let help = "Duration of requests on this node; each request of a pipeline counts with the time of its whole batch.";
     head(out, "histogram", name, help);
     let mut sum = 0;
     for (count, most) in own.classes.iter().zip(CLASSES) {
@@ -115,7 +136,7 @@ fn requests(out: &mut String, own: &RequestsStatus) {
     sample(out, &format!("{name}_bucket{{le=\"+Inf\"}}"), own.count);
     sample(out, &format!("{name}_sum"), Duration::from_micros(own.micros).as_secs_f64());
     sample(out, &format!("{name}_count"), own.count);
-    let failed = "Requests that were not done, or perhaps not: for want of a leader, or of time.";
+    let failed = "Requests that failed because there was no leader or they timed out; some may have been applied.";
     counter(out, "quorate_requests_failed_total", failed, own.failed);
 }
 
@@ -123,71 +144,105 @@ fn requests(out: &mut String, own: &RequestsStatus) {
 /// Source: <https://prometheus.io/docs/instrumenting/writing_clientlibs/#process-metrics>.
 fn process(out: &mut String) {
     if let Some(bytes) = system::Memory::read().resident {
-        gauge(out, "process_resident_memory_bytes", "Memory of this process.", bytes);
+        let help = "Resident memory of this process, in bytes.";
+        gauge(out, "process_resident_memory_bytes", help, bytes);
     }
     if let Some([system, user]) = system::processor_time() {
         let name = "process_cpu_seconds_total";
-        head(out, "counter", name, "Processor time of this process.");
+        head(out, "counter", name, "User and system CPU time of this process, in seconds.");
         sample(out, name, (system + user).as_secs_f64());
     }
 }
 
-/// What is told of each lane: kind, name, help and where the number is.
+/// A metric of each peer stream: kind, name, help and getter.
 type Column = (&'static str, &'static str, &'static str, fn(&LaneStatus) -> u64);
 
 const LANES: [Column; 17] = [
-    ("gauge", "quorate_lane_up", "Whether messages go to the peer at once.", |lane| {
+    ("gauge", "quorate_lane_up", "1 if the message stream to the peer is up, else 0.", |lane| {
         u64::from(lane.up)
     }),
-    ("gauge", "quorate_lane_queued_bytes", "Bytes of messages that wait for the peer.", |lane| {
+    ("gauge", "quorate_lane_queued_bytes", "Bytes of messages queued for the peer.", |lane| {
         lane.queued_bytes
     }),
-    ("counter", "quorate_lane_dropped_total", "Messages to the peer that were dropped.", |lane| {
-        lane.dropped
-    }),
+    (
+        "counter",
+        "quorate_lane_dropped_total",
+        "Messages to the peer that were dropped because its queue was full.",
+        |lane| lane.dropped,
+    ),
     ("counter", "quorate_lane_sent_total", "Messages sent to the peer.", |lane| lane.sent),
-    ("counter", "quorate_lane_sent_bytes_total", "Bytes of those messages.", |lane| {
+    ("counter", "quorate_lane_sent_bytes_total", "Bytes of messages sent to the peer.", |lane| {
         lane.sent_bytes
     }),
-    ("counter", "quorate_lane_withheld_total", "Messages nobody at the peer listens to.", |lane| {
-        lane.withheld
-    }),
-    ("gauge", "quorate_lane_prunes_held", "Channels nobody at the peer listens to.", |lane| {
-        lane.prunes_held
-    }),
-    ("gauge", "quorate_lane_prunes_made", "Channels the peer does not send here.", |lane| {
-        lane.prunes_made
-    }),
-    ("counter", "quorate_lane_grafts_total", "Requests to send such channels again.", |lane| {
-        lane.grafts
-    }),
-    ("counter", "quorate_lane_reconnects_total", "Times the lane was opened again.", |lane| {
-        lane.reconnects
-    }),
-    ("counter", "quorate_lane_received_total", "Messages that came from the peer.", |lane| {
+    (
+        "counter",
+        "quorate_lane_withheld_total",
+        "Messages not sent to the peer because it has no subscriber for them.",
+        |lane| lane.withheld,
+    ),
+    (
+        "gauge",
+        "quorate_lane_prunes_held",
+        "Channels that this node does not send to the peer, which has no subscriber for them.",
+        |lane| lane.prunes_held,
+    ),
+    (
+        "gauge",
+        "quorate_lane_prunes_made",
+        "Channels that the peer does not send to this node, which has no subscriber for them.",
+        |lane| lane.prunes_made,
+    ),
+    (
+        "counter",
+        "quorate_lane_grafts_total",
+        "Times that this node asked the peer to resume sending channels.",
+        |lane| lane.grafts,
+    ),
+    (
+        "counter",
+        "quorate_lane_reconnects_total",
+        "Times that the message stream to the peer was reopened.",
+        |lane| lane.reconnects,
+    ),
+    ("counter", "quorate_lane_received_total", "Messages received from the peer.", |lane| {
         lane.received
     }),
-    ("counter", "quorate_lane_missed_total", "Messages from the peer that are missing.", |lane| {
-        lane.missed
-    }),
+    (
+        "counter",
+        "quorate_lane_missed_total",
+        "Messages from the peer that are known to be lost.",
+        |lane| lane.missed,
+    ),
     ("counter", "quorate_unreliable_sent_total", "Unreliable messages sent to the peer.", |lane| {
         lane.unreliable_sent
     }),
-    ("counter", "quorate_unreliable_unsent_total", "Those that were not sent.", |lane| {
-        lane.unreliable_unsent
-    }),
-    ("counter", "quorate_unreliable_received_total", "New ones that came from the peer.", |lane| {
-        lane.unreliable_received
-    }),
-    ("gauge", "quorate_unreliable_missing", "Those from the peer that have not come.", |lane| {
-        lane.unreliable_missing
-    }),
-    ("counter", "quorate_unreliable_stale_total", "Those dropped behind a newer one.", |lane| {
-        lane.unreliable_stale
-    }),
+    (
+        "counter",
+        "quorate_unreliable_unsent_total",
+        "Unreliable messages not sent because the link to the peer was down or too slow.",
+        |lane| lane.unreliable_unsent,
+    ),
+    (
+        "counter",
+        "quorate_unreliable_received_total",
+        "Unreliable messages received from the peer, not counting stale ones.",
+        |lane| lane.unreliable_received,
+    ),
+    (
+        "gauge",
+        "quorate_unreliable_missing",
+        "Unreliable messages from the peer that have not arrived.",
+        |lane| lane.unreliable_missing,
+    ),
+    (
+        "counter",
+        "quorate_unreliable_stale_total",
+        "Unreliable messages from the peer that were dropped because a newer one had arrived.",
+        |lane| lane.unreliable_stale,
+    ),
 ];
 
-/// Writes one sample for each lane under the name of each metric.
+/// Writes one sample for each peer under the name of each metric.
 fn lanes(out: &mut String, lanes: &[LaneStatus]) {
     for (kind, name, help, value) in LANES {
         head(out, kind, name, help);
@@ -199,20 +254,30 @@ fn lanes(out: &mut String, lanes: &[LaneStatus]) {
 
 /// Writes what waits for subscribers and what they lost, by cause.
 fn subscribers(out: &mut String, own: &SubscribersStatus) {
-    gauge(out, "quorate_subscribers", "Subscribers of this node.", own.count);
-    gauge(out, "quorate_subscriptions", "Subscriptions they have.", own.subscriptions);
-    gauge(out, "quorate_subscribers_queued", "Messages that wait for them.", own.queued);
-    let bytes = "Bytes of those messages, with bookkeeping.";
+    let help = "Subscribers on this node: Redis clients and those of the program.";
+    gauge(out, "quorate_subscribers", help, own.count);
+    let help = "Subscriptions to channels and patterns on this node.";
+    gauge(out, "quorate_subscriptions", help, own.subscriptions);
+    let help = "Messages queued for subscribers on this node.";
+    gauge(out, "quorate_subscribers_queued", help, own.queued);
+    let bytes = "Bytes of messages queued for subscribers on this node, with overhead.";
     gauge(out, "quorate_subscribers_queued_bytes", bytes, own.queued_bytes);
     let name = "quorate_subscribers_lost_total";
-    head(out, "counter", name, "Messages that subscribers were told they had lost.");
+    head(
+        out,
+        "counter",
+        name,
+        "Messages that subscribers on this node lost, by cause: a slow subscriber, or a link between nodes.",
+    );
     sample(out, &format!("{name}{{cause=\"slow\"}}"), own.lost_slow);
     sample(out, &format!("{name}{{cause=\"link\"}}"), own.lost_link);
-    let uncounted = "Times that subscribers lost messages that nobody could count.";
+    let uncounted = "Times that subscribers on this node lost an unknown number of messages.";
     counter(out, "quorate_subscribers_lost_uncounted_total", uncounted, own.lost_uncounted);
-    let replaced = "Messages that a later one has replaced.";
+    let replaced =
+        "Queued messages replaced by a newer one, for subscriptions that want only the latest.";
     counter(out, "quorate_subscribers_replaced_total", replaced, own.replaced);
-    counter(out, "quorate_subscribers_cut_total", "Subscribers cut off as too slow.", own.cut);
+    let help = "Subscribers on this node that were disconnected for reading too slowly.";
+    counter(out, "quorate_subscribers_cut_total", help, own.cut);
 }
 
 fn count(number: usize) -> u64 {
