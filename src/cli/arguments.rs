@@ -17,9 +17,11 @@ use serde::de::value::StrDeserializer;
 #[command(
     name = "quorate",
     version,
-    about = "An embedded cluster for game servers: agreed state and messages, with the Redis protocol",
-    after_help = "Without a command: serve. A one-node cluster with RESP on 127.0.0.1:6379 and HTTP on \
-                  127.0.0.1:7380.\nWith QUORATE_URL it is a node of that fleet, and takes the next ports if these are taken.\nLogs go to standard error; QUORATE_LOG sets their level (error, warn, info, debug, trace).",
+    about = "An embedded cluster for game servers: shared state and messages, with the Redis protocol",
+    after_help = "Without a command, quorate runs `serve`: a one-node cluster with the Redis port on 127.0.0.1:6379 and \
+                  the HTTP port on 127.0.0.1:7380.\n\
+                  With QUORATE_URL the node joins that fleet, and takes the next free ports if these are in use.\n\
+                  Logs go to standard error; QUORATE_LOG sets their level (error, warn, info, debug, trace).",
     args_conflicts_with_subcommands = true
 )]
 pub(crate) struct Arguments {
@@ -36,38 +38,38 @@ pub(crate) struct Arguments {
 pub(crate) enum Command {
     /// Run one node
     Serve(Box<Serve>),
-    /// Run a whole cluster on this machine, for trying it
+    /// Run a whole cluster in one process, to try quorate
     Dev(Dev),
-    /// Write a new cluster secret to standard output, or a whole QUORATE_URL
+    /// Print a new cluster secret, or a whole QUORATE_URL
     Keygen(Keygen),
     /// Check a QUORATE_URL from this machine: DNS, UDP both ways, packet size, secret, versions, round trips
     Doctor(Doctor),
     /// Show members, voters, leader, sessions and lag of a running node
     Status(Status),
-    /// Have the cluster formed anew from one node, when the majority of the voters is gone for good
+    /// Continue the cluster from one node, when the majority of the voters is gone for good
     Recover(Recover),
     /// Write the whole state of a running cluster to a file
     Backup(Backup),
-    /// Move from a running Redis to the cluster, or back, without a stop
+    /// Migrate from a running Redis to the cluster, or back, without downtime
     Follow(Box<Follow>),
     /// Check a configuration file and say what is wrong with it
     CheckConfig(CheckConfig),
 }
 
-/// The flags of `serve`. A flag beats the file, the file beats the default.
+/// The flags of `serve`. A flag overrides the file, and the file overrides the default.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Serve {
     /// The configuration file; config/node.toml in the sources explains every key
     #[arg(long, value_name = "FILE", env = "QUORATE_CONFIG")]
     pub(crate) config: Option<PathBuf>,
-    /// The fleet, equal on every machine: quorate://SECRET@HOST[:7370][,HOST]...[/CLUSTER][?option=value]. Other users can read a
-    /// command line, so prefer the environment [default: QUORATE_URL]
+    /// The URL of the fleet, the same on every machine: quorate://SECRET@HOST[:7370][,HOST]...[/CLUSTER][?option=value].
+    /// Other users can read a command line, so prefer the environment variable [default: QUORATE_URL]
     #[arg(id = "fleet", long = "url", value_name = "URL", conflicts_with_all = ["seeds", "secret_file"])]
     pub(crate) fleet: Option<String>,
-    /// Never found a cluster; wait for one to join
+    /// Only join an existing cluster; never bootstrap a new one
     #[arg(long)]
     pub(crate) join_only: bool,
-    /// Never take a vote
+    /// Never become a voter
     #[arg(long)]
     pub(crate) no_vote: bool,
     /// The name of this node in status and logs
@@ -76,51 +78,51 @@ pub(crate) struct Serve {
     /// The UDP address on which other nodes reach this one [default: 127.0.0.1 and any free port]
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) listen: Option<SocketAddr>,
-    /// The address that is told to other nodes [default: the one listened on]
+    /// The address that other nodes dial, if it differs from --listen
     #[arg(long, value_name = "IP:PORT")]
     pub(crate) advertise: Option<SocketAddr>,
     /// The host this node runs on; votes are spread over hosts [default: the machine's host name]
     #[arg(long, value_name = "NAME")]
     pub(crate) host: Option<String>,
-    /// The zone that the host stands in; votes are spread over zones first
+    /// The zone of the host; votes are spread over zones first
     #[arg(long, value_name = "NAME")]
     pub(crate) zone: Option<String>,
     /// A node to join through; may be given several times
     #[arg(long = "seed", value_name = "HOST:PORT")]
     pub(crate) seeds: Vec<String>,
-    /// Find the other processes of this user on this machine by themselves, in the cluster of this name; they meet in the
-    /// folder that QUORATE_RENDEZVOUS names [default: one among the temporary files]
+    /// Form the cluster NAME with this user's other processes on this machine. They find each other through a folder
+    /// among the temporary files, or through the one that QUORATE_RENDEZVOUS names
     #[arg(long, value_name = "NAME", conflicts_with_all = ["seeds", "bootstrap_expect", "data_dir", "restore"])]
     pub(crate) rendezvous: Option<String>,
-    /// For how long the state outlives the last process that finds the others so: that one saves it in their folder, and the next
-    /// one takes it over; 0s: never [default: 10m]
+    /// With --rendezvous: how long the state is kept after the last process has ended. A process that starts within
+    /// that time loads it; 0s keeps nothing [default: 10m]
     #[arg(long, value_name = "TIME", requires = "rendezvous", value_parser = duration)]
     pub(crate) keep_state: Option<Duration>,
-    /// How many nodes the first formation of the cluster waits for
+    /// How many nodes must meet before they bootstrap a new cluster
     #[arg(long, value_name = "N")]
     pub(crate) bootstrap_expect: Option<u16>,
     /// The file with the cluster secret, as `quorate keygen` writes it
     #[arg(long, value_name = "FILE")]
     pub(crate) secret_file: Option<PathBuf>,
-    /// The folder for what shall survive a restart
+    /// Keep the log and the snapshots in this folder, so that the state survives a restart of all nodes
     #[arg(long, value_name = "DIR")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Begin a new cluster with the state of a backup, or of an RDB file of Redis; others join it through --seed
+    /// Start a new cluster from a backup or from a Redis RDB file; other nodes join it through --seed
     #[arg(long, value_name = "FILE")]
     pub(crate) restore: Option<PathBuf>,
-    /// How many threads serve clients and other nodes; one costs least, more serve more clients at once [default: 1]
+    /// How many threads serve clients and other nodes; one uses the least CPU, more handle more clients at once [default: 1]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     pub(crate) threads: Option<u16>,
-    /// The TCP address of the RESP door [default: 127.0.0.1:6379]
+    /// The TCP address of the Redis port [default: 127.0.0.1:6379]
     #[arg(long, value_name = "IP:PORT", conflicts_with = "no_resp")]
     pub(crate) resp: Option<SocketAddr>,
-    /// Keep the RESP door closed
+    /// Do not open the Redis port
     #[arg(long)]
     pub(crate) no_resp: bool,
-    /// The TCP address of the HTTP door [default: 127.0.0.1:7380]
+    /// The TCP address of the HTTP port, which serves the page, health checks and metrics [default: 127.0.0.1:7380]
     #[arg(long, value_name = "IP:PORT", conflicts_with = "no_http", value_parser = http_address)]
     pub(crate) http: Option<SocketAddr>,
-    /// Keep the HTTP door closed
+    /// Do not open the HTTP port
     #[arg(long)]
     pub(crate) no_http: bool,
 }
@@ -141,13 +143,13 @@ fn http_address(text: &str) -> Result<SocketAddr, std::net::AddrParseError> {
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Follow {
     /// Run a node with a bridge to this Redis: `redis://[[user]:password@]host[:port]`, or `rediss://` for TLS. Without a URL: show
-    /// or steer the bridge of the node at --http
+    /// or control the bridge of the node at --http
     #[arg(value_name = "URL", conflicts_with_all = ["promote", "demote"])]
     pub(crate) url: Option<String>,
     /// Let the cluster take the writes
     #[arg(long)]
     pub(crate) promote: bool,
-    /// Promote although Redis does not answer, or has something that the cluster has refused
+    /// Promote even if Redis does not answer, or has keys or commands that the cluster has refused
     #[arg(long, requires = "promote")]
     pub(crate) force: bool,
     /// Write the cluster's changes to the Redis. Without --promote the Redis must be empty, and gets all keys first
@@ -164,7 +166,7 @@ pub(crate) struct Follow {
 /// The flags of `keygen`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Keygen {
-    /// Write a QUORATE_URL for these seeds: HOST[:PORT][,HOST[:PORT]]...[/CLUSTER][?option=value]
+    /// Print a QUORATE_URL for these seeds: HOST[:PORT][,HOST[:PORT]]...[/CLUSTER][?option=value]
     #[arg(long, value_name = "HOSTS", num_args = 0..=1, default_missing_value = "127.0.0.1")]
     pub(crate) url: Option<String>,
 }
@@ -183,7 +185,7 @@ pub(crate) struct Dev {
     /// How many nodes to run
     #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=16))]
     pub(crate) nodes: u16,
-    /// The RESP port of the first node; the others take the next ones. 0: any free port
+    /// The Redis port of the first node; the others take the next ones. 0: any free port
     #[arg(long, value_name = "PORT", default_value_t = 6379)]
     pub(crate) resp_base: u16,
     /// The HTTP port of the first node; the others take the next ones. 0: any free port
@@ -194,13 +196,13 @@ pub(crate) struct Dev {
 /// The flags of `status`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Status {
-    /// The HTTP door of a node
+    /// The HTTP address of a node
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:7380")]
     pub(crate) http: String,
-    /// Write the answer as JSON
+    /// Print the status as JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// Show it anew every two seconds, until Ctrl-C
+    /// Refresh every two seconds, until Ctrl-C
     #[arg(long, conflicts_with = "json")]
     pub(crate) watch: bool,
 }
@@ -208,7 +210,7 @@ pub(crate) struct Status {
 /// The flags of `recover`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Recover {
-    /// The HTTP door of the survivor to go on from; best the one with the highest "applied" in its status
+    /// The HTTP address of the surviving node to continue from; choose the one with the highest "applied" in its status
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:7380")]
     pub(crate) http: String,
 }
@@ -219,23 +221,23 @@ pub(crate) struct Backup {
     /// The file to write
     #[arg(value_name = "FILE")]
     pub(crate) file: PathBuf,
-    /// The HTTP door of a node; it answers its own machine alone
+    /// The HTTP address of a node on this machine; a node refuses backups to other machines
     #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:7380")]
     pub(crate) http: String,
-    /// What the file is to be
+    /// The format of the file
     #[arg(long, value_enum, default_value_t)]
     pub(crate) format: Format,
 }
 
-/// What a backup is written as. `serve --restore` takes either.
+/// The format of a backup. `serve --restore` reads all of them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Everything, for another cluster
+    /// The whole state, for another quorate cluster
     #[default]
     Quorate,
-    /// An RDB file, which Redis 5 and later load; with streams Redis 7
+    /// An RDB file for Redis 5 and later; streams need Redis 7
     Rdb,
-    /// An RDB file for Valkey 9, which stores hash fields that expire in another way
+    /// An RDB file for Valkey 9, which stores expiring hash fields differently from Redis
     Valkey,
 }
 

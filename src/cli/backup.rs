@@ -1,7 +1,7 @@
 //! `quorate backup`: the whole state of a running cluster in one file.
 //!
-//! Owns the file: it is written under another name, read back with every byte checked, and only then gets its own. Asks the
-//! HTTP door of any node. Invariant: a file of the given name is a whole backup, or what stood there before.
+//! Owns the file: it is written under another name, read back with every byte checked, and only then renamed. Asks the
+//! HTTP port of any node. Invariant: the named file is either a complete backup or unchanged.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
@@ -37,7 +37,7 @@ pub(crate) fn backup(arguments: &Backup) -> Result<String, Failure> {
         };
         let named = std::fs::rename(&part, path).and_then(|()| sync_folder(path));
         named.map_err(|error| failed(path, &error))?;
-        Ok(format!("{}: {bytes} bytes in {held}, whole\n{note}", path.display()))
+        Ok(format!("{}: {bytes} bytes in {held}, verified\n{note}", path.display()))
     });
     if taken.is_err() {
         // What is wrong is told already.
@@ -50,7 +50,7 @@ fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::Fatal(format!("{}: {error}", path.display()))
 }
 
-/// Writes what the door gives to `part`; gives how many bytes that are.
+/// Writes what the node sends to `part`; gives how many bytes that are.
 fn take(arguments: &Backup, part: &Path) -> Result<u64, Failure> {
     let query = if arguments.format == Format::Quorate { "" } else { "?format=rdb" };
     let url = format!("{}/backup{query}", arguments.http.trim_end_matches('/'));
@@ -60,7 +60,7 @@ fn take(arguments: &Backup, part: &Path) -> Result<u64, Failure> {
         .proxy(None)
         .build()
         .into();
-    let asked = |error: ureq::Error| Failure::Fatal(format!("cannot ask {url}: {error}"));
+    let asked = |error: ureq::Error| Failure::Fatal(format!("request to {url} failed: {error}"));
     let mut response = agent.get(&url).call().map_err(asked)?;
     if response.status() != 200 {
         let why = response.body_mut().with_config().limit(4_096).read_to_string();

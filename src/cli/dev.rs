@@ -30,7 +30,7 @@ pub(crate) fn dev(flags: &Dev) -> Result<(), Failure> {
     })
 }
 
-/// Says that the doors are open once all nodes are in sync; comes back only when one cannot go on.
+/// Prints the `ready` lines once all nodes are in sync; returns only when one cannot go on.
 async fn live(nodes: &[Running]) -> Failure {
     let mut stops = select_all(nodes.iter().map(|running| Box::pin(running.node.stopped())));
     tokio::select! {
@@ -44,7 +44,7 @@ async fn live(nodes: &[Running]) -> Failure {
     }
 }
 
-/// Gives the settings of every node: each knows all addresses, and the first formation waits for all.
+/// Gives the settings of every node: each knows all addresses, and the bootstrap waits for all.
 fn settings(
     flags: &Dev,
     secret: &Secret,

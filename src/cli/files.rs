@@ -1,6 +1,6 @@
 //! How many files this program may open.
 //!
-//! Owns the soft limit of the process, which many systems set to 1,024. Does not decide how many clients fit: the Redis door does.
+//! Owns the soft limit of the process, which many systems set to 1,024. Does not decide how many clients fit: the Redis listener does.
 //! Invariant: the limit is never lowered.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};

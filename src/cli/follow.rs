@@ -1,6 +1,6 @@
 //! `quorate follow`: runs a node with a bridge to a Redis, or steers the bridge of a running one.
 //!
-//! Owns the way from flags to an order. Asks the HTTP door. Invariant: an order that was not carried out ends with a failure.
+//! Turns flags into an order and sends it to the HTTP port. Invariant: an order that was not carried out ends with a failure.
 
 use std::net::Ipv4Addr;
 

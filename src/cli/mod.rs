@@ -1,6 +1,6 @@
 //! What each command of the program does.
 //!
-//! Owns the way from arguments to an exit code. Uses the public API of the library only. Invariant: wrong usage or
+//! Maps arguments to an exit code. Uses the public API of the library only. Invariant: wrong usage or
 //! configuration is [`Failure::Usage`], whatever else goes wrong is [`Failure::Fatal`], and each is one line.
 
 pub(crate) mod arguments;
@@ -27,27 +27,27 @@ use rand::rngs::SysRng;
 /// Why the program ends without having done what was asked.
 #[derive(Debug)]
 pub(crate) enum Failure {
-    /// Somebody must change a flag, a file or what occupies an address. Exit code 2.
+    /// The user must change a flag or a file, or free an address. Exit code 2.
     Usage(String),
-    /// It was well asked and could not be done, or ended on its own. Exit code 1.
+    /// The usage was right, but the command failed or the node stopped. Exit code 1.
     Fatal(String),
 }
 
 impl Failure {
-    /// Tells what somebody must change from what went wrong on its own.
+    /// Classifies an error of a node's start.
     pub(crate) fn of_node(error: &StartError) -> Self {
         let text = error.to_string();
         if error.is_configuration() { Self::Usage(text) } else { Self::Fatal(text) }
     }
 
-    /// The same of a node that was to find its cluster by itself.
+    /// Classifies an error of a start by rendezvous or by URL.
     pub(crate) fn of_meeting(error: &rendezvous::Error) -> Self {
         let text = error.to_string();
         if error.is_configuration() { Self::Usage(text) } else { Self::Fatal(text) }
     }
 }
 
-/// Draws 32 bytes that nobody can guess.
+/// Draws 32 secure random bytes.
 pub(crate) fn random_bytes() -> Result<[u8; 32], Failure> {
     let mut bytes = [0; 32];
     SysRng.try_fill_bytes(&mut bytes).map_err(|error| {

@@ -1,4 +1,4 @@
-//! An operator's request to the HTTP door of a node.
+//! An operator's request to the HTTP port of a node.
 //!
 //! Owns its limits. Invariant: a refusal is shown in the node's own words, and none of them can move the terminal's cursor.
 
@@ -13,7 +13,7 @@ const ANSWER_BYTES_MAX: u64 = 64 * 1024;
 pub(crate) fn ask(url: &str, order: Option<(&str, &str)>) -> Result<String, Failure> {
     let agent = ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).proxy(None);
     let agent: ureq::Agent = agent.http_status_as_error(false).build().into();
-    let failed = |error: ureq::Error| Failure::Fatal(format!("cannot ask {url}: {error}"));
+    let failed = |error: ureq::Error| Failure::Fatal(format!("request to {url} failed: {error}"));
     let asked = match order {
         Some((name, value)) => agent.post(url).header(name, value).send_empty(),
         None => agent.get(url).call(),

@@ -1,6 +1,6 @@
-//! `quorate recover`: has the cluster formed anew from one node, when the majority is gone for good.
+//! `quorate recover`: continues the cluster from one node, when the majority is gone for good.
 //!
-//! Owns the text that says what was done and what may be lost. Asks the HTTP door. Invariant: a refusal is shown in the node's
+//! Owns the text that says what was done and what may be lost. Asks the HTTP port. Invariant: a refusal is shown in the node's
 //! own words, and nothing in an answer can move the terminal's cursor.
 
 use serde_json::Value;
@@ -13,7 +13,7 @@ use super::operator::{self, plain};
 pub(crate) fn recover(arguments: &Recover) -> Result<String, Failure> {
     let url = format!("{}/recover", arguments.http.trim_end_matches('/'));
     let text = operator::ask(&url, Some(("quorate-recover", "yes")))?;
-    let wrong = |error| Failure::Fatal(format!("{url} is no JSON: {error}"));
+    let wrong = |error| Failure::Fatal(format!("{url} did not return JSON: {error}"));
     Ok(told(&serde_json::from_str(&text).map_err(wrong)?))
 }
 
@@ -24,10 +24,10 @@ fn told(answer: &Value) -> String {
         None => "-".to_owned(),
     };
     format!(
-        "formed anew: epoch {}, from the state of this node up to log entry {}; it is the only voter for now ({} before)\n\
-         May be lost: writes that the others had acknowledged and this node had not heard of.\n\
-         Nodes of the epoch before drop what they have when they come back, and follow this one. One that keeps its data\n\
-         on disk stops and says so.\n",
+        "Recovered as epoch {}, from the state of this node up to log entry {}. It is the only voter for now ({} before).\n\
+         May be lost: writes that the other nodes had acknowledged and this node had not received.\n\
+         When a node of the previous epoch comes back, it drops its state and follows this one. If it has a data folder,\n\
+         it stops with an error instead.\n",
         at("epoch"),
         at("last"),
         at("voters"),

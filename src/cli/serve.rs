@@ -1,4 +1,4 @@
-//! `quorate serve`: one node with its doors, from its start to a clean leave.
+//! `quorate serve`: one node with its listeners, from its start to a clean leave.
 //!
 //! Owns the `ready` line and what ends the program. Invariant: a node that stops on its own ends the program with a
 //! failure; a signal ends it with a leave, and a second signal at once.
@@ -38,7 +38,7 @@ pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Re
     }
     let meeting = name.map(|name| (name, options));
     if !settings.can_be_joined() && meeting.is_none() {
-        tracing::info!("no secret is given, so that no other node can join (see QUORATE_URL)");
+        tracing::info!("no secret is set, so no other node can join (see QUORATE_URL)");
     }
     // Each client of a bridge has a connection to Redis.
     let sides = if settings.bridge.url.is_some() { 2 } else { 1 };
@@ -71,7 +71,7 @@ async fn reload(node: &Node, hangups: Option<Signal>) -> Infallible {
     let Some(mut hangups) = hangups else { return std::future::pending().await };
     while hangups.recv().await.is_some() {
         if let Err(error) = node.reload_certificates() {
-            tracing::error!(%error, "the certificate files cannot be used; the certificate before them stays");
+            tracing::error!(%error, "the certificate files cannot be used; keeping the previous certificate");
         }
     }
     std::future::pending().await
@@ -90,10 +90,10 @@ pub(crate) fn runtime(threads: Option<u16>) -> Result<Runtime, Failure> {
 }
 
 pub(crate) fn in_haste() -> Failure {
-    Failure::Fatal("ended by a second signal before it had left its cluster".to_owned())
+    Failure::Fatal("a second signal ended the node before it had left its cluster".to_owned())
 }
 
-/// A node and its open doors.
+/// A node and its listeners.
 pub(crate) struct Running {
     pub(crate) node: Node,
     bridge: Option<Bridge>,
@@ -103,7 +103,7 @@ pub(crate) struct Running {
 
 impl Running {
     /// Starts the node, in the cluster that meets on this machine under the name in `meeting` if one is given, then opens its
-    /// doors.
+    /// ports.
     pub(crate) async fn start(
         settings: Settings,
         meeting: Option<(&str, rendezvous::Options)>,
@@ -149,7 +149,7 @@ impl Running {
         Ok(())
     }
 
-    /// Says that the doors are open; comes back only when the node cannot go on. Whether it is in sync with a cluster,
+    /// Prints the `ready` line; returns only when the node cannot go on. Whether it is in sync with a cluster,
     /// `/readyz` tells; until then requests wait.
     async fn live(&self) -> Failure {
         match self.announce() {
@@ -158,7 +158,7 @@ impl Running {
         }
     }
 
-    /// Says on standard output that the doors are open.
+    /// Says on standard output that the ports are open.
     pub(crate) fn announce(&self) -> Result<(), Failure> {
         let node = self.node.status().node;
         let shown = |address: Option<SocketAddr>| address.map_or("-".to_owned(), |a| a.to_string());
@@ -168,7 +168,7 @@ impl Running {
         super::answer(&format!("ready node={id} cluster={cluster} resp={resp} http={http}\n"))
     }
 
-    /// Hands over, closes the doors, and leaves the cluster.
+    /// Hands over, closes the ports, and leaves the cluster.
     pub(crate) async fn leave(self) {
         // Clients are served until others have taken over what this node did for the cluster.
         self.node.hand_over().await;

@@ -1,4 +1,4 @@
-//! From the command line to settings: a flag beats the file, the file beats the default.
+//! From the command line to settings: a flag overrides the file, and the file overrides the default.
 //!
 //! Owns the order of the three. Starts nothing. Invariant: whatever is wrong with a file or a flag is a
 //! [`Failure::Usage`] of one line that names it.
@@ -13,7 +13,7 @@ use quorate::node::config::{File, Url};
 use super::Failure;
 use super::arguments::Serve;
 
-/// The settings of a node and its doors.
+/// The settings of a node and its listeners.
 pub(crate) type Settings = File<resp::Config, http::Config>;
 
 /// A configuration file above this size is not one.
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn flag_of_an_address_opens_a_door_that_the_file_closes() {
+    fn flag_of_an_address_opens_a_port_that_the_file_closes() {
         let flags = Serve { http: Some(([127, 0, 0, 1], 0).into()), ..Serve::default() };
         assert!(with_file("http = { enabled = false }", flags).unwrap().http.enabled);
     }

@@ -1,7 +1,7 @@
 //! `quorate status`: what a running node says of itself and its cluster, as a table for people or as JSON.
 //!
-//! Owns the table. Asks the HTTP door and knows only its JSON, so that it works across versions: a field that is not
-//! there shows as `-`. Invariant: the answer is bounded in time and size, and nothing in it can move the terminal's cursor.
+//! Owns the table. Reads only the JSON of the HTTP port, so it works across versions: a missing field
+//! shows as `-`. Invariant: the answer is bounded in time and size, and nothing in it can move the terminal's cursor.
 
 use std::io::{self, IsTerminal};
 use std::time::Duration;
@@ -21,7 +21,8 @@ const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 /// Gives the text that answers `quorate status`.
 pub(crate) fn status(arguments: &Status) -> Result<String, Failure> {
     let text = ask(&arguments.http)?;
-    let wrong = |error| Failure::Fatal(format!("{}/status is no JSON: {error}", arguments.http));
+    let wrong =
+        |error| Failure::Fatal(format!("{}/status did not return JSON: {error}", arguments.http));
     let answer: Value = serde_json::from_str(&text).map_err(wrong)?;
     if arguments.json {
         return Ok(format!("{answer:#}\n"));
@@ -29,7 +30,7 @@ pub(crate) fn status(arguments: &Status) -> Result<String, Failure> {
     Ok(table(&answer))
 }
 
-/// Shows the answer again and again, also while the node does not answer. Comes back when nobody reads it any more.
+/// Prints the status repeatedly, also while the node does not answer. Returns when standard output is closed.
 pub(crate) fn watch(arguments: &Status) -> Result<(), Failure> {
     // What is not read by a person is not cleared.
     let clear = if io::stdout().is_terminal() { CLEAR } else { "\n" };
@@ -44,11 +45,11 @@ pub(crate) fn watch(arguments: &Status) -> Result<(), Failure> {
     }
 }
 
-fn ask(door: &str) -> Result<String, Failure> {
-    let url = format!("{}/status", door.trim_end_matches('/'));
+fn ask(base: &str) -> Result<String, Failure> {
+    let url = format!("{}/status", base.trim_end_matches('/'));
     let agent: ureq::Agent =
         ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).proxy(None).build().into();
-    let failed = |error: ureq::Error| Failure::Fatal(format!("cannot ask {url}: {error}"));
+    let failed = |error: ureq::Error| Failure::Fatal(format!("request to {url} failed: {error}"));
     let mut response = agent.get(&url).call().map_err(failed)?;
     response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_string().map_err(failed)
 }
@@ -65,15 +66,15 @@ fn table(answer: &Value) -> String {
         (
             "follows",
             format!(
-                "{}, {} entries behind; feeds {}",
+                "{}, {} entries behind it; relays the log to {} nodes",
                 at("/follow/source"),
                 at("/follow/lag_entries"),
                 at("/follow/feeds")
             ),
         ),
         ("voters", list(answer.pointer("/voters"))),
-        ("sessions", format!("{}, with {} bound", at("/sessions"), at("/bound"))),
-        ("manager", at("/manager/decision")),
+        ("sessions", format!("{}, with {} bound entries", at("/sessions"), at("/bound"))),
+        ("votes", at("/manager/decision").replacen("nothing: ", "no change: ", 1)),
     ] {
         text.push_str(&format!("{label:<9} {value}\n"));
     }
@@ -140,7 +141,7 @@ mod tests {
             "voters": ["00000000000a1", "00000000000b2"],
             "sessions": 2,
             "bound": 3,
-            "manager": {"decision": "rest: 3 of 3 vote", "at_ms": 1},
+            "manager": {"decision": "nothing: 3 of 3 voters answer", "at_ms": 1},
             "members": [
                 {"id": "00000000000a1", "name": "one", "address": "127.0.0.1:1", "alive": true, "role": "leader", "bound": 2},
                 {"id": "00000000000b2", "name": "t\u{1b}[2Jo", "address": "127.0.0.1:22222", "alive": false},
@@ -151,10 +152,10 @@ node      00000000000a1 (one), ready
 cluster   game, epoch 1
 leader    00000000000a1, term 3
 applied   12, lag 0
-follows   -, - entries behind; feeds -
+follows   -, - entries behind it; relays the log to - nodes
 voters    00000000000a1, 00000000000b2
-sessions  2, with 3 bound
-manager   rest: 3 of 3 vote
+sessions  2, with 3 bound entries
+votes     no change: 3 of 3 voters answer
 
 ID             NAME    ADDRESS          ROLE    ALIVE  BOUND
 00000000000a1  one     127.0.0.1:1      leader  yes    2
