@@ -69,7 +69,7 @@ fn host_and_port(text: &str) -> Result<(String, u16), Error> {
     }
     let (host, port) = match place.rsplit_once(':') {
         Some((host, port)) if !port.contains(']') => {
-            (host, port.parse().map_err(|_| Error::Url("its port is no number up to 65535"))?)
+            (host, port.parse().map_err(|_| Error::Url("its port is not a number up to 65535"))?)
         }
         _ => (place, 6379),
     };
@@ -81,7 +81,7 @@ fn host_and_port(text: &str) -> Result<(String, u16), Error> {
 
 fn decoded(text: &str) -> Result<Option<String>, Error> {
     let text = percent_decode_str(text).decode_utf8();
-    let text = text.map_err(|_| Error::Url("its user or password is no UTF-8"))?;
+    let text = text.map_err(|_| Error::Url("its user or password is not UTF-8"))?;
     Ok((!text.is_empty()).then(|| text.into_owned()))
 }
 

@@ -107,7 +107,7 @@ async fn run(shared: Arc<Shared>, mut flushes: Flushes) -> Infallible {
         };
         let Err(error) = carried.await;
         if !std::mem::replace(&mut is_reported, true) {
-            tracing::warn!(%error, "bridge: messages do not cross until it is connected again");
+            tracing::warn!(%error, "bridge: messages are not relayed until the connection to Redis is back");
         }
         sleep(RETRY).await;
     }

@@ -50,8 +50,12 @@ pub(super) fn read(path: &Path) -> io::Result<Option<Claim>> {
     };
     let mut text = String::new();
     file.take(SIZE_MAX).read_to_string(&mut text)?;
-    let wrong =
-        || io::Error::new(io::ErrorKind::InvalidData, format!("{} is no claim", path.display()));
+    let wrong = || {
+        io::Error::new(
+            io::ErrorKind::InvalidData,
+            format!("{} is not a claim file", path.display()),
+        )
+    };
     parse(&text).map(Some).ok_or_else(wrong)
 }
 

@@ -177,7 +177,7 @@ fn what_is_no_claim_is_told_and_takes_no_place_for_ever() {
     for text in ["", "nonsense", "quorate 1\nnext x\nby y\nother z\n", "quorate 2\n"] {
         fs::write(&path, text).unwrap();
         let told = one.claim_over(over).unwrap_err().to_string();
-        assert!(told.contains("is no claim"), "{told}");
+        assert!(told.contains("is not a claim"), "{told}");
         assert!(!one.claim(over, over.next(8), node(2)).unwrap());
     }
     age(&path, 25);

@@ -51,7 +51,7 @@ impl Config {
         let refused = |what: String| Err(Error::Config { what });
         if self.gossip_interval < Duration::from_millis(10) {
             return refused(format!(
-                "gossip_interval of {:?} is below the least, 10ms",
+                "gossip_interval of {:?} is below the minimum, 10ms",
                 self.gossip_interval
             ));
         }
@@ -66,7 +66,7 @@ impl Config {
         }
         if self.resolve_interval < Duration::from_secs(1) {
             return refused(format!(
-                "resolve_interval of {:?} is below the least, 1s",
+                "resolve_interval of {:?} is below the minimum, 1s",
                 self.resolve_interval
             ));
         }

@@ -244,7 +244,7 @@ fn locks(config: &Config) -> Place {
     match Place::default_folder() {
         Ok(folder) => Place::Folder(folder),
         Err(error) => {
-            tracing::warn!(%error, "no lock is held: others cannot tell this process's death");
+            tracing::warn!(%error, "cannot hold a lock file, so other processes cannot prove this one dead if it crashes");
             Place::Nowhere
         }
     }
@@ -279,7 +279,7 @@ fn hold(config: &Config, locks: &Place, id: NodeId, is_durable: bool) -> Result<
         Err(error @ (host::Error::Folder { .. } | host::Error::Unsafe { .. }))
             if config.node.lock_dir.is_none() =>
         {
-            tracing::warn!(%error, "no lock is held: others cannot tell this process's death");
+            tracing::warn!(%error, "cannot hold a lock file, so other processes cannot prove this one dead if it crashes");
             Ok(Host::nowhere())
         }
         held => held,

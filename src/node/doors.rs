@@ -38,7 +38,7 @@ impl Node {
     pub async fn tell_door(&self, address: Option<SocketAddr>) {
         let text = address.map(|address| address.to_string()).unwrap_or_default();
         if let Err(error) = self.0.membership.set_fact(FACT, &text).await {
-            tracing::warn!(%error, "others are not told of this node's Redis door");
+            tracing::warn!(%error, "cannot announce this node's Redis port to the other nodes");
         }
     }
 

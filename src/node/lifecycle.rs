@@ -240,8 +240,8 @@ pub(super) async fn watch_failures(
         error = node.0.consensus.failed() => error.to_string(),
         _ = accepting => "the transport has ended".to_owned(),
         _ = living => "the task that keeps this node in its cluster has ended".to_owned(),
-        _ = telling => "the task that tells events has ended".to_owned(),
-        _ = notifying => "the task that gives keyspace notifications has ended".to_owned(),
+        _ = telling => "the task that reports events has ended".to_owned(),
+        _ = notifying => "the task that sends keyspace notifications has ended".to_owned(),
     };
     node.fail(&why);
 }

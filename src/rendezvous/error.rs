@@ -26,7 +26,7 @@ pub enum Error {
         what: String,
     },
     /// A key that is for clusters whose nodes are told of each other. Leave it out, or use [`Node::start`](crate::Node::start).
-    #[error("{key} cannot be given where processes find each other by themselves")]
+    #[error("{key} cannot be set when the processes of a machine find each other automatically")]
     Key {
         /// The key.
         key: &'static str,

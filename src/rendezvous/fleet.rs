@@ -87,7 +87,7 @@ async fn keep_seed(node: Node, first: SocketAddr) {
         Ok(()) => {
             tracing::info!(%address, "answering at this address too, so that the machine stays a seed")
         }
-        Err(error) => tracing::warn!(%error, %address, "this machine is no seed any more"),
+        Err(error) => tracing::warn!(%error, %address, "this machine is no longer a seed"),
     }
 }
 

@@ -266,7 +266,7 @@ impl Meeting<'_> {
             }
             let since = *dead_since.get_or_insert_with(Instant::now);
             if !has_state || since.elapsed() > SURVIVAL_MAX {
-                tracing::info!(node = %node.id(), "those died through whom this node was to join");
+                tracing::info!(node = %node.id(), "the processes through which this node was joining have died");
                 return Ok(());
             }
         }
@@ -309,6 +309,6 @@ impl Meeting<'_> {
 
 async fn give_up(node: &Node) {
     if timeout(GIVE_UP_MAX, node.leave()).await.is_err() {
-        tracing::warn!(node = %node.id(), "a node that was given up has not ended in {GIVE_UP_MAX:?}");
+        tracing::warn!(node = %node.id(), "an abandoned node has not stopped within {GIVE_UP_MAX:?}");
     }
 }

@@ -56,7 +56,7 @@ impl MeetingPlace {
         if age < age_max {
             return Ok(Some(self.path().join(STATE)));
         }
-        tracing::info!(?age, limit = ?age_max, "the state that the last process saved is too old; beginning with none");
+        tracing::info!(?age, limit = ?age_max, "the state that the last process saved is too old; starting empty");
         self.forget_saved()?;
         Ok(None)
     }

@@ -35,8 +35,7 @@ const LOOK_AT_FILES: Duration = Duration::from_secs(10);
 /// After how long it writes them again all the same: sweepers of temporary files take what is days old, all of it at once.
 const RENEW: Duration = Duration::from_secs(3600);
 
-const UNSAVED: &str =
-    "the state is not saved: the next process begins with a journal, or with none";
+const UNSAVED: &str = "the state is not saved: the next process starts from a journal, or empty";
 
 /// One member's place. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -128,7 +127,7 @@ impl Seat {
 
     fn withdraw(&self) {
         if let Err(error) = self.0.place.withdraw(self.0.node) {
-            tracing::warn!(%error, "a node that leaves is still shown to others");
+            tracing::warn!(%error, "this node is leaving, but other processes can still find it");
         }
     }
 
@@ -171,7 +170,7 @@ impl Seat {
                 if self.does_another_stay()? {
                     break;
                 }
-                tracing::info!(node = %self.0.node, "those who were to stay are gone; this node is the last one");
+                tracing::info!(node = %self.0.node, "the processes that were expected to stay are gone; this node is the last one");
                 self.withdraw();
                 return Ok(Part::Last { door, turn: self.0.place.turn(Share::Alone)? });
             }
@@ -245,7 +244,7 @@ impl Succession for Seat {
             return matches!(*part, Part::Last { turn: Some(_), .. }) && !has_other_machines(node);
         }
         *part = self.look_who_stays().await.unwrap_or_else(|error| {
-            tracing::warn!(%error, "leaving without a look at who stays");
+            tracing::warn!(%error, "leaving without checking which processes stay");
             Part::Leaving
         });
         let is_last =
@@ -266,7 +265,7 @@ impl Succession for Seat {
             Part::Gone
         } else {
             self.look_again().await.unwrap_or_else(|error| {
-                tracing::warn!(%error, "leaving without another look at who stays");
+                tracing::warn!(%error, "leaving without checking again which processes stay");
                 Part::Gone
             })
         };

@@ -119,10 +119,10 @@ impl Config {
             ("datagram_buffer", self.datagram_buffer, ByteSize::kib(16)),
         ];
         if let Some((key, count, least)) = counts.iter().find(|(_, count, least)| count < least) {
-            return Err(Error::fatal(format!("{key} of {count} is below the least, {least}")));
+            return Err(Error::fatal(format!("{key} of {count} is below the minimum, {least}")));
         }
         if let Some((key, size, least)) = sizes.iter().find(|(_, size, least)| size < least) {
-            return Err(Error::fatal(format!("{key} of {size} is below the least, {least}")));
+            return Err(Error::fatal(format!("{key} of {size} is below the minimum, {least}")));
         }
         let most = ByteSize::gib(1);
         let frames = Class::ALL.map(|class| (class, self.frame_max.configured(class)));

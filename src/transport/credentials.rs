@@ -56,7 +56,7 @@ impl Secret {
     pub fn from_bytes(bytes: &[u8]) -> Result<Self, Error> {
         if bytes.len() < Self::LENGTH_MIN {
             return Err(Error::fatal(format!(
-                "secret of {} bytes is shorter than the least length of {} bytes; `quorate keygen` makes one",
+                "secret of {} bytes is shorter than the minimum of {} bytes; `quorate keygen` makes one",
                 bytes.len(),
                 Self::LENGTH_MIN
             )));

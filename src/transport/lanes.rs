@@ -85,7 +85,7 @@ async fn run(
         Ok((sender, _receiver, _)) => return write(sender, &mut waiting).await,
         Err(Error::Refused { .. }) => PAUSE_REFUSED,
         Err(error) => {
-            tracing::debug!(%to, class = %purpose.class, "no lane to this peer: {error}");
+            tracing::debug!(%to, class = %purpose.class, "no stream to this peer: {error}");
             PAUSE_UNREACHABLE
         }
     };

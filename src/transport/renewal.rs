@@ -79,7 +79,7 @@ impl Shared {
         current.ends = ends;
         self.endpoint.set_server_config(Some(current.handshakes.server.clone()));
         drop(current);
-        tracing::info!("new links use the certificate files as they are now");
+        tracing::info!("reloaded the certificate files; new links use them");
         Ok(())
     }
 }
@@ -148,7 +148,7 @@ pub(super) async fn watch(shared: Weak<Shared>, clock: Clock) {
         } else if changed.replace(found) == Some(found) {
             changed = None;
             if let Err(error) = shared.renew(clock.now()) {
-                tracing::error!(%error, "the new certificate files cannot be used; the certificate before them stays");
+                tracing::error!(%error, "the new certificate files cannot be used; keeping the previous certificate");
             }
         }
         let (ends, now) = (shared.proof.ends(), clock.now());

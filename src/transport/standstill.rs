@@ -29,7 +29,11 @@ pub(super) async fn watch(shared: Weak<Shared>, idle_timeout: Duration) {
         looked = Instant::now();
         if stood > idle_timeout {
             let ended = shared.links.end_all() + shared.guests.end_all();
-            tracing::warn!(?stood, ended, "this process stood still; links its peers gave up end");
+            tracing::warn!(
+                ?stood,
+                ended,
+                "this process was stalled; closing the links that its peers have given up"
+            );
         }
     }
 }

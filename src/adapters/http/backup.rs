@@ -27,7 +27,7 @@ async fn backup(
     headers: HeaderMap,
 ) -> Response {
     if !caller.is_operator(&headers) {
-        let why = "a backup is given to the machine of this node only: ask there, by an IP address or by 'localhost'\n";
+        let why = "/backup is accepted from the machine of this node only: ask from there, by IP address or as 'localhost'\n";
         return (StatusCode::FORBIDDEN, why).into_response();
     }
     let pieces = match query.as_deref() {

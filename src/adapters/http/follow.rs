@@ -27,7 +27,7 @@ async fn answer(
 ) -> (StatusCode, String) {
     let line = |status, text: &str| (status, format!("{text}\n"));
     if !caller.is_operator(&headers) {
-        let text = "/follow is taken from the machine of this node only: ask there, by an IP address or by 'localhost'";
+        let text = "/follow is accepted from the machine of this node only: ask from there, by IP address or as 'localhost'";
         return line(StatusCode::FORBIDDEN, text);
     }
     let Some(bridge) = bridge else {

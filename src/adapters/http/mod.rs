@@ -50,7 +50,7 @@ pub struct Server {
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Its address cannot be had: it is taken, or not of this machine. Somebody must change `http.listen`.
-    #[error("http door cannot open at {address}: {source}")]
+    #[error("cannot open the http port at {address}: {source}")]
     Bind {
         /// The address.
         address: SocketAddr,

@@ -38,7 +38,7 @@ async fn answer(
 ) -> Response {
     let refused = |status: StatusCode, text: &str| (status, format!("{text}\n")).into_response();
     if !caller.is_operator(&headers) {
-        let text = "/recover is taken from the machine of this node only: ask there, by an IP address or by 'localhost'";
+        let text = "/recover is accepted from the machine of this node only: ask from there, by IP address or as 'localhost'";
         return refused(StatusCode::FORBIDDEN, text);
     }
     if !headers.contains_key(HEADER) {
@@ -58,6 +58,6 @@ fn told(recovered: &Recovered) -> serde_json::Value {
         "before": before.to_string(),
         "last": last,
         "voters": voters,
-        "lost": "what the other voters had acknowledged and this node had not heard of",
+        "lost": "writes that the other voters had acknowledged and this node had not received",
     })
 }

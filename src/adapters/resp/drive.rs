@@ -58,7 +58,7 @@ pub(super) enum End {
     Killed,
     #[error("silent for longer than resp.timeout_idle of {0:?}")]
     Idle(Duration),
-    #[error("took no reply for longer than resp.timeout_write of {0:?}")]
+    #[error("read no reply for longer than resp.timeout_write of {0:?}")]
     Stalled(Duration),
     #[error("{0}: see resp.output_pubsub_hard_max and resp.output_pubsub_soft_max")]
     Backlog(ListenError),

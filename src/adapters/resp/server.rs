@@ -48,7 +48,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The address cannot be had: it is taken, or not of this machine.
-    #[error("resp door cannot open at {address}: {source}")]
+    #[error("cannot open the resp port at {address}: {source}")]
     Bind {
         /// The address.
         address: SocketAddr,
@@ -57,7 +57,7 @@ pub enum Error {
     },
     /// Other machines would reach it, and it asks for no password.
     #[error(
-        "resp.listen of {address} is reached by other machines and there is no password: set resp.password_file, or \
+        "resp.listen of {address} can be reached by other machines and there is no password: set resp.password_file, or \
          listen on 127.0.0.1"
     )]
     Exposed {

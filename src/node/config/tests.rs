@@ -86,7 +86,7 @@ fn broken_relation_names_both_keys_and_both_values() {
         ),
         (
             "membership = { gossip_interval = \"1ms\" }",
-            "membership: gossip_interval of 1ms is below the least, 10ms",
+            "membership: gossip_interval of 1ms is below the minimum, 10ms",
         ),
         (
             "node = { advertise = \"10.0.0.1:0\" }",

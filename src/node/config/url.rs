@@ -215,7 +215,12 @@ impl Url {
             ("advertise", _) => {
                 self.advertise = Some(value.parse().map_err(|_| not("an IP address"))?)
             }
-            _ => return Err(wrong(format!("{} is no option; these are: {OPTIONS}", shown(name)))),
+            _ => {
+                return Err(wrong(format!(
+                    "{} is not an option; the options are: {OPTIONS}",
+                    shown(name)
+                )));
+            }
         }
         Ok(())
     }
@@ -281,7 +286,7 @@ mod tests {
             (format!("quorate://{secret}@a:0"), "port"),
             (format!("quorate://{secret}@a b"), "DNS name"),
             (format!("quorate://{secret}@a/{secret}"), "cluster"),
-            (format!("quorate://{secret}@a?secret={secret}"), "'secret' is no option"),
+            (format!("quorate://{secret}@a?secret={secret}"), "'secret' is not an option"),
             (format!("quorate://{secret}@a?lost_majority={secret}"), "wait or continue"),
             (format!("quorate://{secret}@a?keep_state=10"), "a time"),
         ] {

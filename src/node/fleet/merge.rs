@@ -108,7 +108,7 @@ async fn merge(node: &Node, brought: Brought) {
     let carried = missing.len().saturating_sub(refused.len());
     conflicts.extend(refused);
     let what = match formation {
-        KEPT => "the fleet has begun without the state that this machine had kept".to_owned(),
+        KEPT => "the fleet has started without the state that this machine had kept".to_owned(),
         _ => format!("cluster {formation} has yielded to this one"),
     };
     let mut text = format!("{what}; {carried} of its keys were carried over");

@@ -110,7 +110,7 @@ impl Node {
             let size = answer.len();
             return Err(format!("answer of {size} bytes exceeds {ANSWER_BYTES_MAX}"));
         }
-        serde_json::from_slice(&answer).map_err(|error| format!("its answer is no JSON: {error}"))
+        serde_json::from_slice(&answer).map_err(|error| format!("its answer is not JSON: {error}"))
     }
 
     /// The answer to a question that this version knows.
@@ -130,7 +130,9 @@ pub(super) async fn answer(node: Node) {
     node.ready().await;
     let responder = match node.respond(channel(node.0.id).as_bytes()) {
         Ok(responder) => responder,
-        Err(error) => return tracing::warn!(%error, "other nodes cannot show how this one fares"),
+        Err(error) => {
+            return tracing::warn!(%error, "other nodes cannot show this node's figures on their page");
+        }
     };
     while let Some(request) = responder.next().await {
         // What is not understood is declined.

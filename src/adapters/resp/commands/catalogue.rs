@@ -160,9 +160,9 @@ fn command_help(connection: &mut Connection, _: &[Bytes]) {
         connection,
         &[
             "(no subcommand)",
-            "    All commands with what INFO tells of them.",
+            "    Describe all commands, as INFO does.",
             "COUNT, LIST [FILTERBY <filter>], INFO [<name> ...], DOCS [<name> ...], GETKEYS <request>",
-            "    How many there are, their names, facts, texts; the keys of a request.",
+            "    Count, list, describe or document commands; find the keys of a request.",
         ],
     );
 }

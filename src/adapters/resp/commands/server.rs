@@ -122,7 +122,7 @@ fn latency_help(connection: &mut Connection, _: &[Bytes]) {
     let lines = [
         "LATENCY <subcommand>. Subcommands are:",
         "LATEST",
-        "    No events are recorded here, so there is none.",
+        "    No latency events are recorded, so the replies are empty.",
     ];
     help(connection, &lines);
 }
@@ -196,9 +196,9 @@ fn slow_log_help(connection: &mut Connection, _: &[Bytes]) {
         &[
             "SLOWLOG <subcommand> [<arg> ...]. Subcommands are:",
             "GET [<count>]",
-            "    The latest commands for which this node took long, with other nodes' agreement.",
+            "    The latest slow commands of this node. Their time includes replication.",
             "LEN, RESET",
-            "    How many there are; forget them.",
+            "    Count the entries; clear the log.",
         ],
     );
 }

@@ -331,7 +331,7 @@ fn config_help(connection: &mut Connection, _: &[Bytes]) {
             "GET <pattern> [<pattern> ...]",
             "    The parameters that match, with their values.",
             "SET <parameter> <value> [...]",
-            "    Changes maxmemory for the cluster, notify-keyspace-events and slowlog-* on this node, and confirms what is so already or makes no difference here; anything else is set in the configuration file.",
+            "    Changes maxmemory for the cluster, or notify-keyspace-events and slowlog-* on this node. Accepts values that change nothing. Set all others in the configuration file.",
             "RESETSTAT",
             "    Sets the counters of INFO to zero.",
         ],
