@@ -21,7 +21,7 @@ groups:
         for: 1m
         labels: { severity: warning }
         annotations:
-          summary: "fewer nodes are alive than have a vote, as {{ $labels.instance }} sees it: one more death may stop writes"
+          summary: "{{ $labels.instance }} sees fewer living nodes than voters: one more death may stop writes"
       # A machine that has left may stay in DNS for some minutes.
       - alert: QuorateProblems
         expr: quorate_problems > 0
@@ -40,7 +40,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "1 of 100 requests to {{ $labels.instance }} takes more than 250 ms"
+          summary: "1 % of the requests to {{ $labels.instance }} take more than 250 ms"
       - alert: QuorateStateLarge
         expr: quorate_state_bytes >= 0.8 * quorate_state_max_bytes
         for: 1m
@@ -57,7 +57,7 @@ groups:
         for: 5m
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }} has writes more than a second late"
+          summary: "{{ $labels.instance }} applies writes more than a second late"
       - alert: QuorateMessagesLost
         expr: sum by (instance, cause) (increase(quorate_subscribers_lost_total[5m])) > 0
         labels: { severity: warning }
@@ -67,7 +67,7 @@ groups:
         expr: increase(quorate_subscribers_lost_uncounted_total[5m]) > 0
         labels: { severity: warning }
         annotations:
-          summary: "subscribers on {{ $labels.instance }} lost an unknown number of messages: they should read their state anew"
+          summary: "subscribers on {{ $labels.instance }} lost an unknown number of messages: they should read their state again"
       - alert: QuorateSubscribersCut
         expr: increase(quorate_subscribers_cut_total[5m]) > 0
         labels: { severity: warning }

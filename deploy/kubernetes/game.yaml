@@ -6,7 +6,7 @@ kind: Service
 metadata:
   name: game-nodes
 spec:
-  # The host of the URL. It lists pods before they are ready, because they get ready only by meeting.
+  # The host of the URL. It lists pods before they are ready, because a pod gets ready only after it has found the others.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app: game }
@@ -28,7 +28,7 @@ metadata:
   name: game
 spec:
   scaleTargetRef: { apiVersion: apps/v1, kind: Deployment, name: game }
-  # Three bear the loss of one. With fewer, add ?lost_majority=continue to the URL.
+  # Three pods survive the loss of one. With fewer, add ?lost_majority=continue to the URL.
   minReplicas: 3
   maxReplicas: 30
   metrics:
@@ -54,7 +54,7 @@ spec:
       terminationGracePeriodSeconds: 300
       automountServiceAccountToken: false
       securityContext: { runAsNonRoot: true, runAsUser: 1000, fsGroup: 1000, seccompProfile: { type: RuntimeDefault } }
-      # A node takes its pod for a machine, and cannot see which pods share a real one.
+      # A node treats its pod as a machine, and cannot see which pods share a real one.
       topologySpreadConstraints:
         - { maxSkew: 1, topologyKey: kubernetes.io/hostname, whenUnsatisfiable: ScheduleAnyway, labelSelector: { matchLabels: { app: game } } }
       containers:

@@ -8,7 +8,7 @@ metadata:
   name: quorate-nodes
   labels: { app: quorate }
 spec:
-  # The host of the URL. It lists pods before they are ready, because they get ready only by meeting.
+  # The host of the URL. It lists pods before they are ready, because a pod gets ready only after it has found the others.
   clusterIP: None
   publishNotReadyAddresses: true
   selector: { app: quorate }
