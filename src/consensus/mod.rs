@@ -18,6 +18,7 @@ mod config;
 mod error;
 mod features;
 mod fleet;
+mod hiding;
 mod observers;
 mod replica;
 mod requests;

@@ -164,6 +164,7 @@ impl Node {
             phase: watch::Sender::new(Phase::Joining),
             failure: watch::Sender::new(None),
             succession: OnceLock::new(),
+            stalled: Mutex::new(None),
         }));
         begin(&node, incoming, backup);
         Ok(node)

@@ -295,3 +295,55 @@ async fn events_tell_of_leaders_of_halts_and_of_what_was_missed() {
     nodes[0].leave().await;
     while timeout(PATIENCE, slow.next()).await.expect("the end in time").is_some() {}
 }
+
+#[tokio::test(start_paused = true)]
+async fn what_a_hung_program_has_bound_is_hidden_until_it_runs_while_its_node_serves() {
+    for rank in [0, 2] {
+        let network = MemoryNetwork::new(1);
+        let (nodes, _) = three_by_rank(&network).await;
+        let (hung, other) = (&nodes[rank], &nodes[1]);
+        let client = hung.client();
+        write_bound(hung, "HSET h room 1").await;
+        write_bound(hung, "INCRBY n 5").await;
+        write_as(hung, &client, "HSET h client 1").await;
+        let _claim = hung.claim(b"room").await.unwrap().unwrap();
+        let since = Instant::now();
+        for _ in 0..20 {
+            hung.stall_program(since);
+            sleep(Duration::from_millis(500)).await;
+        }
+        assert_eq!(hung.status().node.stalled_ms, Some(10_000));
+        assert_eq!(ask(other, "HGETALL h").await, Reply::Map(vec![bulk("client"), bulk("1")]));
+        assert!(other.owner(b"room").await.unwrap().is_none());
+        assert_eq!(ask(hung, "INCRBY n 2").await, Reply::Integer(2), "its ports serve");
+        let mut events = hung.events();
+        hung.resume_program().await;
+        assert_eq!(ask(hung, "HLEN h").await, Reply::Integer(2));
+        assert_eq!(ask(other, "GET n").await, bulk("7"));
+        assert_eq!(hung.status().node.stalled_ms, None);
+        let (event, _) = renewed(&mut events).await;
+        assert!(matches!(event, Event::SessionRenewed { restored: 3, .. }), "{event:?}");
+        // However soon a stall ends, nothing is lost or doubled.
+        for millis in [0, 1, 5, 20, 21, 25, 40, 250] {
+            hung.stall_program(Instant::now());
+            sleep(Duration::from_millis(millis)).await;
+            hung.resume_program().await;
+            assert_eq!(ask(other, "GET n").await, bulk("7"), "after {millis} ms");
+        }
+        hung.leave().await;
+        until(other, "GET n", &bulk("2")).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_program_without_peers_keeps_what_it_has_bound() {
+    let network = MemoryNetwork::new(1);
+    let node = node(&network, 1, &[], 1).await;
+    node.ready().await;
+    write_bound(&node, "SET k mine").await;
+    let session = node.consensus().session();
+    node.stall_program(Instant::now());
+    sleep(Duration::from_secs(1)).await;
+    assert_eq!(ask(&node, "GET k").await, bulk("mine"));
+    assert_eq!(node.consensus().session(), session);
+}

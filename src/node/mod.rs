@@ -42,6 +42,7 @@ mod reading;
 mod report;
 mod requests;
 mod scripted;
+mod stall;
 pub mod status;
 mod streams;
 mod succession;
@@ -114,6 +115,7 @@ struct Inner {
     failure: watch::Sender<Option<String>>,
     /// Who sees to the state when this node leaves, if anybody does.
     succession: OnceLock<Box<dyn Succession>>,
+    stalled: stall::Since,
 }
 
 impl Node {

@@ -93,6 +93,7 @@ impl Node {
                 state,
                 reason,
                 certificate_expires_ms: expires.map(Timestamp::as_millis),
+                stalled_ms: self.stalled_ms(),
             },
             cluster: self.cluster(&raft),
             raft: RaftStatus {

@@ -104,6 +104,8 @@ pub struct NodeStatus {
     pub reason: Option<String>,
     /// When its certificate expires, in milliseconds since 1970; none when it is derived from a secret.
     pub certificate_expires_ms: Option<u64>,
+    /// For how many milliseconds the program that embeds it has been hanging; none while that runs.
+    pub stalled_ms: Option<u64>,
 }
 
 /// Where a node is in its life.

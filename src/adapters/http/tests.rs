@@ -33,6 +33,7 @@ fn status(state: State, reason: Option<&str>) -> Status {
             state,
             reason: reason.map(str::to_owned),
             certificate_expires_ms: Some(4_102_444_800_000),
+            stalled_ms: None,
         },
         cluster: ClusterStatus {
             level: 3,

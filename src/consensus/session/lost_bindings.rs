@@ -42,6 +42,8 @@ pub(crate) struct LostBindings {
     under_way: usize,
     restored: usize,
     lost: Vec<Taken>,
+    /// Whether the pieces of the node itself stay away, because its program hangs.
+    pub(crate) is_hidden: bool,
 }
 
 impl LostBindings {
@@ -108,6 +110,9 @@ impl LostBindings {
             pieces.extend(doubtful);
         }
         pieces.retain(|(client, _)| *client == 0 || is_there(*client));
+        if self.is_hidden {
+            self.taken = pieces.extract_if(.., |(client, _)| *client == 0).collect();
+        }
         let mut plan: Vec<(Vec<Operation>, Vec<Piece>)> = Vec::new();
         // A full state refuses a transaction whole, so what may use its reserve goes apart.
         pieces.sort_by_key(|(_, piece)| !is_reserved(&piece.key));
@@ -134,6 +139,14 @@ impl LostBindings {
         plan.into_iter().map(|(operations, pieces)| (transaction(operations), pieces)).collect()
     }
 
+    /// As [`LostBindings::plan`], for pieces that were hidden when the present session began.
+    pub(crate) fn plan_rest(&mut self, bytes_max: usize) -> Vec<(Request, Vec<Piece>)> {
+        let (under_way, restored) = (self.under_way, self.restored);
+        let plan = self.plan(|_| true, bytes_max);
+        (self.under_way, self.restored) = (under_way.saturating_add(plan.len()), restored);
+        plan
+    }
+
     /// Takes note of the replies to one of the transactions; none are known of one that was answered long ago.
     pub(crate) fn put_back(&mut self, pieces: Vec<Piece>, replies: &[Reply]) {
         self.under_way = self.under_way.saturating_sub(1);
@@ -153,7 +166,7 @@ impl LostBindings {
 
     /// Gives what came back, once, when a session was lost and nothing of it is under way any more.
     pub(crate) fn renewal(&mut self) -> Option<Renewal> {
-        if self.under_way > 0 {
+        if self.under_way > 0 || self.is_hidden {
             return None;
         }
         let old = self.first.take()?;

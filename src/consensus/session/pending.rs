@@ -14,7 +14,7 @@ use tokio::time::Instant;
 
 use super::batch::{Arrival, Done, Outgoing, PendingBatch, Share, Submission};
 use super::clients::Clients;
-use super::lost_bindings::{LostBindings, Renewal};
+use super::lost_bindings::{LostBindings, Piece, Renewal};
 use super::notices::{Notice, Outbox};
 use super::progress::Written;
 use super::receipts::Receipts;
@@ -62,6 +62,12 @@ pub(crate) struct Pending {
     pub(crate) receipts: Receipts,
 }
 
+/// The batch that puts pieces back.
+fn restoring((request, pieces): (Request, Vec<Piece>)) -> PendingBatch {
+    let (requests, shares) = ([request].into(), Vec::new());
+    PendingBatch { requests, shares, is_on_way: false, is_doubtful: false, pieces }
+}
+
 impl Inner {
     fn first(&self) -> u64 {
         self.next.saturating_sub(self.batches.len() as u64)
@@ -77,16 +83,8 @@ impl Inner {
         self.lost_bindings.open(session);
         let plan =
             self.lost_bindings.plan(|client| self.clients.is_bound(client), self.put_back_max);
-        for (request, pieces) in plan.into_iter().rev() {
-            let requests = [request].into();
-            let (shares, is_on_way, is_doubtful) = (Vec::new(), false, false);
-            self.batches.push_front(PendingBatch {
-                requests,
-                shares,
-                is_on_way,
-                is_doubtful,
-                pieces,
-            });
+        for batch in plan.into_iter().rev().map(restoring) {
+            self.batches.push_front(batch);
         }
         self.tell_renewal();
         self.next = (self.batches.len() as u64).saturating_add(1);
@@ -467,6 +465,33 @@ impl Pending {
         inner.is_session_lost |= inner.session.or(inner.announced) == Some(session);
         drop(inner);
         self.changed.notify_one();
+    }
+
+    /// Gives up the session, and keeps what the node itself had bound until [`Pending::show_bound`]. False if it is hidden already.
+    pub(crate) fn hide_bound(&self) -> bool {
+        let mut inner = self.inner.lock();
+        if inner.session.is_none() || std::mem::replace(&mut inner.lost_bindings.is_hidden, true) {
+            return false;
+        }
+        inner.is_session_lost = true;
+        self.changed.notify_one();
+        true
+    }
+
+    /// Puts back what was hidden. False if nothing was.
+    pub(crate) fn show_bound(&self) -> bool {
+        let inner = &mut *self.inner.lock();
+        let was_hidden = std::mem::take(&mut inner.lost_bindings.is_hidden);
+        // Otherwise the next session begins with it.
+        if was_hidden && inner.session.is_some() && !inner.is_session_lost {
+            let plan = inner.lost_bindings.plan_rest(inner.put_back_max);
+            inner.next = inner.next.saturating_add(plan.len() as u64);
+            inner.batches.extend(plan.into_iter().map(restoring));
+            inner.is_resend_due = true;
+            inner.tell_renewal();
+            self.changed.notify_one();
+        }
+        was_hidden
     }
 
     /// Tells whether the session is gone and another is needed.

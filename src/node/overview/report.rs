@@ -24,6 +24,8 @@ pub(super) struct Report {
     version: &'static str,
     state: State,
     reason: Option<String>,
+    /// For how many milliseconds its program has been hanging.
+    stalled_ms: Option<u64>,
     /// When it was asked, by its own clock, in milliseconds since 1970.
     at_ms: u64,
     started_ms: u64,
@@ -91,6 +93,7 @@ impl Node {
             version: env!("CARGO_PKG_VERSION"),
             state: status.node.state,
             reason: status.node.reason,
+            stalled_ms: status.node.stalled_ms,
             at_ms: self.0.history.now().as_millis(),
             started_ms: self.0.started.as_millis(),
             memory: memory.resident,
