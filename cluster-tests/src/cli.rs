@@ -6,25 +6,34 @@
 
 use std::process::{Command, ExitCode};
 
-use crate::bound;
+use crate::bench::driver;
+use crate::bench::fanout;
+use crate::bench::loads;
+use crate::bench::million;
+use crate::bench::observers;
+use crate::bench::requests;
 use crate::check;
-use crate::driver;
-use crate::durable;
-use crate::failover;
-use crate::failure::{Failure, Outcome};
-use crate::fanout;
+use crate::check::report;
+use crate::compat::script::{self, Flavour, Target};
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::network::{self, Entered};
+use crate::harness::process::{Cluster, RedisServer, redis_server};
 use crate::jepsen;
-use crate::loads;
-use crate::million;
-use crate::mutants;
-use crate::network::{self, Entered};
-use crate::observers;
-use crate::process::{Cluster, RedisServer, redis_server};
-use crate::rendezvous;
-use crate::requests;
-use crate::script::{self, Flavour, Target};
-use crate::survivor;
-use crate::{counters, fleet, leaves, report, rolling, rounds, sim, slow, traffic, upgrade};
+use crate::scenario::bound;
+use crate::scenario::counters;
+use crate::scenario::durable;
+use crate::scenario::failover;
+use crate::scenario::fleet;
+use crate::scenario::leaves;
+use crate::scenario::rendezvous;
+use crate::scenario::rolling;
+use crate::scenario::rounds;
+use crate::scenario::slow;
+use crate::scenario::survivor;
+use crate::scenario::traffic;
+use crate::scenario::upgrade;
+use crate::sim;
+use crate::sim::mutants;
 use clap::{Args, Parser, Subcommand};
 
 #[derive(Debug, Parser)]
@@ -63,7 +72,7 @@ enum Tool {
     Soak(jepsen::SoakLine),
     /// A program with a node inside; a part of `jepsen`
     #[command(hide = true)]
-    JepsenNode(jepsen::embedded::Line),
+    JepsenNode(crate::embedded::Line),
     /// Kills and stops processes that had bound state, and watches it go and come back
     Bound(bound::Line),
     /// Processes that find each other on this machine: started at once, killed, started again
@@ -75,7 +84,7 @@ enum Tool {
     /// Measures what observers cost the leader, and how far behind they are
     Observers(observers::Line),
     /// Asks matchmaking drivers for rooms: of one process, of three nodes, of a redis-server
-    Driver(driver::bench::Line),
+    Driver(driver::Line),
     /// Measures memory, snapshots and the start from disk with many keys
     Million(million::Line),
     /// Measures how long another client waits while one has very much to do, beside redis-server
@@ -179,7 +188,7 @@ async fn run(tool: Tool) -> Outcome<ExitCode> {
         Tool::Rolling(line) => unless_told_to_stop(rolling::run(&line)).await,
         Tool::Jepsen(line) => jepsen::run(&line).await,
         Tool::Soak(line) => jepsen::soak(&line).await,
-        Tool::JepsenNode(line) => jepsen::embedded::run(&line).await,
+        Tool::JepsenNode(line) => crate::embedded::run(&line).await,
         Tool::Bound(line) => bound::run(&line).await,
         Tool::Hold(line) => bound::hold(&line).await,
         Tool::Embed(line) => bound::embed::run(&line).await,
@@ -187,7 +196,7 @@ async fn run(tool: Tool) -> Outcome<ExitCode> {
         Tool::Survivor(line) => survivor::run(&line).await,
         Tool::Durable(line) => durable::run(&line).await,
         Tool::Observers(line) => observers::run(&line).await,
-        Tool::Driver(line) => driver::bench::run(&line).await,
+        Tool::Driver(line) => driver::run(&line).await,
         Tool::Million(line) => million::run(&line).await,
         Tool::Loads(line) => loads::run(&line).await,
         Tool::Fanout(line) => fanout::run(&line).await,
@@ -283,7 +292,7 @@ async fn with_servers(line: &WithLine) -> Outcome<ExitCode> {
     if line.first_leads {
         cluster.votes().await?;
     }
-    let each = |field: fn(&crate::process::Node) -> String| {
+    let each = |field: fn(&crate::harness::process::Node) -> String| {
         list(&cluster.nodes.iter().map(field).collect::<Vec<_>>())
     };
     let environment = [

@@ -6,9 +6,9 @@
 
 use std::process::ExitCode;
 
-use cluster_tests::driver::{Ground, clustered, done, nodes, suite, within};
-use cluster_tests::failure::Outcome;
-use cluster_tests::process::{RedisServer, redis_server};
+use cluster_tests::compat::driver::{Ground, clustered, done, nodes, suite, within};
+use cluster_tests::harness::failure::Outcome;
+use cluster_tests::harness::process::{RedisServer, redis_server};
 
 struct Report {
     words: Vec<String>,

@@ -10,12 +10,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use cluster_tests::chance::Chance;
-use cluster_tests::door::{Door, Effect, attempt};
-use cluster_tests::failure::{Failure, Outcome};
+use cluster_tests::harness::chance::Chance;
+use cluster_tests::harness::endpoint::{Door, Effect, attempt};
+use cluster_tests::harness::failure::{Failure, Outcome};
+use cluster_tests::harness::network::{self, Entered};
+use cluster_tests::harness::process::{Group, Plan};
 use cluster_tests::jepsen::nemesis::{Abilities, Family, Field, Nemesis};
-use cluster_tests::network::{self, Entered};
-use cluster_tests::process::{Group, Plan};
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};

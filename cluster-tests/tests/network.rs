@@ -10,10 +10,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use cluster_tests::chance::Chance;
-use cluster_tests::failure::{Failure, Outcome};
+use cluster_tests::harness::chance::Chance;
+use cluster_tests::harness::failure::{Failure, Outcome};
+use cluster_tests::harness::network::{self, Cut, Entered, Link, Network};
 use cluster_tests::jepsen::nemesis::{Abilities, Ability};
-use cluster_tests::network::{self, Cut, Entered, Link, Network};
 use tokio::time::{Instant, sleep};
 
 #[tokio::main]

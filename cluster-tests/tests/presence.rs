@@ -8,10 +8,10 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use cluster_tests::failure::Outcome;
-use cluster_tests::presence::ground::{Ground, Nodes, shut};
-use cluster_tests::presence::{all, clustered, redis};
-use cluster_tests::process::{Cluster, RedisServer, redis_server};
+use cluster_tests::compat::presence::ground::{Ground, Nodes, shut};
+use cluster_tests::compat::presence::{all, clustered, redis};
+use cluster_tests::harness::failure::Outcome;
+use cluster_tests::harness::process::{Cluster, RedisServer, redis_server};
 use quorate::presence::{LocalPresence, Presence, RedisConfig};
 
 struct Report {

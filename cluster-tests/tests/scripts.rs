@@ -8,11 +8,11 @@
 use std::net::SocketAddr;
 use std::process::ExitCode;
 
-use cluster_tests::client::Client;
-use cluster_tests::failure::Outcome;
-use cluster_tests::process::{Cluster, RedisServer, redis_server};
-use cluster_tests::reply::Reply;
-use cluster_tests::script::{self, Flavour, Script, Target};
+use cluster_tests::compat::script::{self, Flavour, Script, Target};
+use cluster_tests::harness::client::Client;
+use cluster_tests::harness::failure::Outcome;
+use cluster_tests::harness::process::{Cluster, RedisServer, redis_server};
+use cluster_tests::harness::reply::Reply;
 
 /// The scripts together hold at least this many steps; a script that went missing shows here.
 const STEPS_MIN: usize = 3000;

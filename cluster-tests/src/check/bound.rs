@@ -16,7 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::rules::nanos;
 use super::run::{Run, Workload};
 use super::verdict::Verdict;
-use crate::history::{Answer, Call, Happening, Line, Nanos, Operation};
+use crate::check::history::{Answer, Call, Happening, Line, Nanos, Operation};
 
 const NAME: &str = "bound";
 

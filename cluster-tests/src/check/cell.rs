@@ -4,7 +4,7 @@
 //! another, which `linearizable` checks. Source: the interval reasoning of Jepsen's `set-full` checker, for places that are
 //! written more than once. Invariant: a value is refused only if no order of the writes could have left it there.
 
-use crate::history::{Nanos, Operation};
+use crate::check::history::{Nanos, Operation};
 
 /// One change of a place: to a value, or to nothing.
 #[derive(Debug, Clone, Copy)]

@@ -11,7 +11,7 @@ use super::cell::{Cell, Change};
 use super::rules::nanos;
 use super::run::{Run, Workload};
 use super::verdict::Verdict;
-use crate::history::{Answer, Call, Line, Nanos, Operation};
+use crate::check::history::{Answer, Call, Line, Nanos, Operation};
 
 const NAME: &str = "expiry";
 

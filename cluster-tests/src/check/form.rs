@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::run::Run;
 use super::verdict::Verdict;
-use crate::history::{Call, Operation};
+use crate::check::history::{Call, Operation};
 
 /// How many values that are not unique are told.
 const TOLD_MAX: usize = 5;

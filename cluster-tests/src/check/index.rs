@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 use super::run::{Run, Workload};
 use super::verdict::Verdict;
-use crate::history::{Answer, Call, Line, Nanos, Operation, Outcome};
+use crate::check::history::{Answer, Call, Line, Nanos, Operation, Outcome};
 
 const NAME: &str = "index";
 

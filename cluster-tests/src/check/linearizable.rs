@@ -11,7 +11,7 @@
 use std::collections::HashSet;
 
 use super::models::{State, Step};
-use crate::history::Nanos;
+use crate::check::history::Nanos;
 
 /// One operation of one part of the state.
 #[derive(Debug, Clone, Copy)]

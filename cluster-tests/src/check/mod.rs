@@ -13,11 +13,13 @@ mod cell;
 mod counter;
 mod expiry;
 mod form;
+pub mod history;
 mod index;
 mod linearizable;
 mod models;
 mod program;
 mod pubsub;
+pub mod report;
 mod rules;
 mod run;
 mod sets;
@@ -29,7 +31,7 @@ pub use self::verdict::{Count, Finding, Verdict};
 
 use self::linearizable::{Answer, Entry, search, shortest};
 use self::run::{Run, Workload};
-use crate::history::{Call, Line, Operation};
+use crate::check::history::{Call, Line, Operation};
 
 /// The name under which the search for an order is counted.
 const ORDER: &str = "linearizable";
@@ -88,7 +90,7 @@ fn is_ordered(workload: Workload, operations: &[&Operation]) -> bool {
     match workload {
         Workload::Messages | Workload::Bound => false,
         Workload::Counter => {
-            use crate::history::Answer::Number;
+            use crate::check::history::Answer::Number;
             let is_silent = |operation: &Operation| {
                 matches!(operation.call, Call::Increment(_))
                     && operation.is_ok()

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use super::linearizable::Entry;
 use super::rules::nanos;
 use super::run::Workload;
-use crate::history::{Answer, Call, Nanos, Operation, Outcome};
+use crate::check::history::{Answer, Call, Nanos, Operation, Outcome};
 
 /// The state of one part; the default is its beginning. What the fields mean depends on the model.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

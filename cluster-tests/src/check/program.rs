@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use clap::Args;
 
 use super::{Rules, check};
-use crate::failure::{Failure, Outcome};
-use crate::history;
+use crate::check::history;
+use crate::harness::failure::{Failure, Outcome};
 
 /// The command line.
 #[derive(Debug, Args)]

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use super::rules::nanos;
 use super::run::{Run, Workload};
 use super::verdict::Verdict;
-use crate::history::{Call, Happening, Line, LossCause, Nanos, Operation};
+use crate::check::history::{Call, Happening, Line, LossCause, Nanos, Operation};
 
 const NAME: &str = "pubsub";
 

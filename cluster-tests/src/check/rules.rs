@@ -5,7 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::history::Nanos;
+use crate::check::history::Nanos;
 
 /// What a history is held to.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use super::rules::{Rules, nanos};
 use super::verdict::Verdict;
-use crate::history::{Call, Happening, Installation, Line, Nanos, Operation};
+use crate::check::history::{Call, Happening, Installation, Line, Nanos, Operation};
 
 /// What clients do with a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

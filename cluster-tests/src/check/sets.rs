@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use super::cell::{Cell, Change, Problem};
 use super::run::{Run, Workload};
 use super::verdict::Verdict;
-use crate::history::{Answer, Call, Line, Operation};
+use crate::check::history::{Answer, Call, Line, Operation};
 
 const NAME: &str = "sets";
 

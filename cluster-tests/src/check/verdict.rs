@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::history::Line;
+use crate::check::history::Line;
 
 /// How many findings of a checker with the same text are given in full, so that others are, too.
 const SAME_TEXT_MAX: usize = 5;

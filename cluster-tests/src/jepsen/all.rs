@@ -14,7 +14,7 @@ use tokio::task::JoinSet;
 use super::Line;
 use super::nemesis::Family;
 use super::verdict::End;
-use crate::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome};
 
 struct Done {
     family: Family,
@@ -31,7 +31,7 @@ struct Done {
 #[expect(clippy::print_stdout, reason = "a tool for a terminal")]
 pub(super) async fn run(line: &Line) -> Outcome<ExitCode> {
     // Built once, before many want it at a time.
-    crate::process::binary()?;
+    crate::harness::process::binary()?;
     let gate = Arc::new(Semaphore::new(line.parallel.max(1)));
     let mut runs = JoinSet::new();
     for nodes in [3, 5] {

@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use tokio::time::Instant;
 
 use super::workload::{Values, Workload};
-use crate::history::{Call, Line, Nanos, Operation, Outcome as Known, Recorder};
+use crate::check::history::{Call, Line, Nanos, Operation, Outcome as Known, Recorder};
 
 /// How much earlier than a key's first operation may be what concerns it.
 const BEFORE: Nanos = 30_000_000_000;

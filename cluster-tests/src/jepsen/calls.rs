@@ -5,8 +5,8 @@
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
 use super::wire::{Words, words};
-use crate::history::{Answer, Call};
-use crate::reply::Reply;
+use crate::check::history::{Answer, Call};
+use crate::harness::reply::Reply;
 
 /// The words of a call that is one request; nothing for a CAS, which is several on the Redis door, and for what subscribers do.
 pub(super) fn request(key: &str, call: &Call) -> Option<Words> {

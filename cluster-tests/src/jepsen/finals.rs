@@ -14,10 +14,10 @@ use super::book::{Book, operation};
 use super::team::{Team, judge, perform};
 use super::wire::Wire;
 use super::workload::Workload;
-use crate::door::Door;
-use crate::failure::{Failure, Outcome};
-use crate::history::{Call, Outcome as Known};
-use crate::process::wait_for;
+use crate::check::history::{Call, Outcome as Known};
+use crate::harness::endpoint::Door;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::process::wait_for;
 
 /// How long an operation may take here: on a machine that is busy with other runs.
 const PATIENCE: Duration = Duration::from_secs(10);

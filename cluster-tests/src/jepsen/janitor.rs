@@ -16,9 +16,9 @@ use super::team::{PATIENCE_MAX, Retired, judge, perform};
 use super::verdict::Sum;
 use super::wire::{Told, Wire, words};
 use super::workload::Workload;
-use crate::chance::Chance;
-use crate::door::{Door, another};
-use crate::history::Outcome as Known;
+use crate::check::history::Outcome as Known;
+use crate::harness::chance::Chance;
+use crate::harness::endpoint::{Door, another};
 
 /// How long a key rests before its last read: longer than any client waits, and long enough to see another fault or two.
 const REST: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(30));

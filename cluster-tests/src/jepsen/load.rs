@@ -14,9 +14,9 @@ use super::janitor::{self, Bench};
 use super::subscribers;
 use super::team::Team;
 use super::workload::Workload;
-use crate::chance::Chance;
-use crate::door::Door;
-use crate::failure::{Failure, Outcome};
+use crate::harness::chance::Chance;
+use crate::harness::endpoint::Door;
+use crate::harness::failure::{Failure, Outcome};
 
 /// How many clients a team has, so at most so many use a key at a time.
 const CLIENTS: usize = 8;

@@ -16,7 +16,6 @@
 mod all;
 mod book;
 mod calls;
-pub mod embedded;
 mod finals;
 mod janitor;
 mod load;
@@ -38,8 +37,8 @@ use self::nemesis::Family;
 use self::run::Setup;
 use self::verdict::End;
 pub use self::workload::Workload;
-use crate::failure::Outcome;
-use crate::network::{self, Entered};
+use crate::harness::failure::Outcome;
+use crate::harness::network::{self, Entered};
 
 /// The command line.
 #[derive(Debug, Clone, clap::Args)]

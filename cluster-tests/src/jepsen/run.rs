@@ -21,12 +21,12 @@ use super::samples::{self, Samples};
 use super::scene;
 use super::verdict::{End, Sum};
 use super::workload::Workload;
-use crate::chance::Chance;
-use crate::failure::{Failure, Outcome};
-use crate::history::{Head, Installation, Line};
-use crate::network::Network;
-use crate::process::{Group, Plan};
-use crate::report::{self, About, Judgement};
+use crate::check::history::{Head, Installation, Line};
+use crate::check::report::{self, About, Judgement};
+use crate::harness::chance::Chance;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::network::Network;
+use crate::harness::process::{Group, Plan};
 
 /// How long the cluster is left alone between two.
 const CALM: (Duration, Duration) = (Duration::from_secs(2), Duration::from_secs(5));

@@ -17,10 +17,10 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::book::Book;
-use crate::door::Door;
-use crate::history::{Line, Nanos};
-use crate::process::{Diary, Group};
-use crate::sampler::{Subject, sample};
+use crate::check::history::{Line, Nanos};
+use crate::harness::endpoint::Door;
+use crate::harness::process::{Diary, Group};
+use crate::harness::sampler::{Subject, sample};
 
 /// How often.
 const EVERY: Duration = Duration::from_secs(5);

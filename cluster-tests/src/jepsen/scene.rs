@@ -12,9 +12,9 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::book::Book;
-use crate::door::Door;
-use crate::history::Line;
-use crate::process::{Diary, look};
+use crate::check::history::Line;
+use crate::harness::endpoint::Door;
+use crate::harness::process::{Diary, look};
 
 /// How often the nodes are asked who leads.
 const LOOK_EVERY: Duration = Duration::from_millis(400);

@@ -14,10 +14,10 @@ use tokio::time::sleep;
 
 use super::book::Book;
 use super::wire::{Told, Wire, words};
-use crate::client::Arrival;
-use crate::door::Door;
-use crate::history::{Line, LossCause, Nanos};
-use crate::reply::Reply;
+use crate::check::history::{Line, LossCause, Nanos};
+use crate::harness::client::Arrival;
+use crate::harness::endpoint::Door;
+use crate::harness::reply::Reply;
 
 /// How often a subscriber looks whether other channels are in use.
 const GLANCE: Duration = Duration::from_millis(100);

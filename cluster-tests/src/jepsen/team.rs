@@ -16,10 +16,10 @@ use super::book::{Book, operation};
 use super::calls;
 use super::wire::{Told, Wire, words};
 use super::workload::Workload;
-use crate::chance::Chance;
-use crate::door::{Door, another};
-use crate::history::{Answer, Call, Outcome as Known};
-use crate::reply::Reply;
+use crate::check::history::{Answer, Call, Outcome as Known};
+use crate::harness::chance::Chance;
+use crate::harness::endpoint::{Door, another};
+use crate::harness::reply::Reply;
 
 /// How many keys of a workload are in use at a time.
 const SPOTS: usize = 4;
@@ -229,7 +229,7 @@ impl Member {
         let door = own.or_else(|| another(&doors, self.avoid, &mut self.chance));
         let opened = match &door {
             Some(door) => Wire::open(door).await,
-            None => Err(crate::failure::Failure::new("no node")),
+            None => Err(crate::harness::failure::Failure::new("no node")),
         };
         match opened {
             Ok(mut wire) => {

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 use super::workload::Workload;
+use crate::check::history::Line;
 use crate::check::{self, Rules, Verdict};
-use crate::history::Line;
 
 /// How many findings are kept with their text.
 const FINDINGS_MAX: usize = 50;
@@ -100,7 +100,7 @@ impl Sum {
 mod tests {
     use super::super::book::{Book, operation};
     use super::*;
-    use crate::history::{Answer, Call, Outcome as Known};
+    use crate::check::history::{Answer, Call, Outcome as Known};
 
     fn judged(read: Option<u64>) -> Sum {
         let book = Book::new();

@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::embedded;
-use crate::client::{Arrival, Client, encode};
-use crate::door::Door;
-use crate::errors::{self, Effect};
-use crate::failure::{Failure, Outcome};
-use crate::reply::Reply;
+use crate::embedded;
+use crate::harness::client::{Arrival, Client, encode};
+use crate::harness::endpoint::Door;
+use crate::harness::errors::{self, Effect};
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::reply::Reply;
 
 /// How long a node may take to let a client in; one that is paused takes for ever.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(1);

@@ -6,9 +6,9 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::atomic::{AtomicU64, Ordering};
 
-use crate::chance::Chance;
-use crate::failure::Failure;
-use crate::history::Call;
+use crate::check::history::Call;
+use crate::harness::chance::Chance;
+use crate::harness::failure::Failure;
 
 /// How long keys with a deadline live at most.
 const TTL_MAX_MS: usize = 2500;

@@ -12,7 +12,7 @@ use quorate::transport::Link;
 use super::fault::{Kind, Target};
 use super::setup::odds;
 use super::world::World;
-use crate::history::{Happening, Installation, Line, Nanos};
+use crate::check::history::{Happening, Installation, Line, Nanos};
 
 /// What a fault does as long as it is there.
 #[derive(Clone, Debug)]

@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use super::invariants::Eyes;
 use super::meeting::{self, Met};
 use super::view::HostView;
-use crate::failure::Failure;
+use crate::harness::failure::Failure;
 
 /// How far the simulation goes in one step.
 pub const STEP: Duration = Duration::from_millis(1);

@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 
 use super::invariants::Invariants;
 use super::world::World;
-use crate::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome};
 
 /// How a meeting has ended, once it has.
 pub(super) type Met = watch::Receiver<Option<Result<(), String>>>;

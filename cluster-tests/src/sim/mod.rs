@@ -18,6 +18,7 @@ pub mod host;
 pub mod invariants;
 pub mod levels;
 mod meeting;
+pub mod mutants;
 pub mod nemesis;
 pub mod run;
 pub mod scenario;
@@ -38,9 +39,9 @@ pub use self::fault::{Kind, Target};
 use self::scenario::{Scenario, Step};
 pub use self::seeds::{Line, run as run_seeds};
 use self::setup::Setup;
-use crate::failure::Outcome;
-use crate::figures::note;
-use crate::history;
+use crate::check::history;
+use crate::harness::failure::Outcome;
+use crate::harness::figures::note;
 
 /// One seed in this process; a part of `sim`.
 #[derive(Debug, Args)]

@@ -7,7 +7,7 @@ use std::time::Duration;
 use super::fault::{Kind, Target};
 use super::setup::{odds, weighted};
 use super::world::World;
-use crate::chance::Chance;
+use crate::harness::chance::Chance;
 
 /// How many faults there may be at once.
 const AT_ONCE: usize = 4;

@@ -16,9 +16,9 @@ use super::scenario::Step;
 use super::settle;
 use super::setup::Setup;
 use super::world::World;
+use crate::check::history::{Head, Line, Outcome, Recorder};
 use crate::check::{Rules, check};
-use crate::failure::Failure;
-use crate::history::{Head, Line, Outcome, Recorder};
+use crate::harness::failure::Failure;
 
 /// How much of a run, in hundredths, has faults.
 const FAULTS_SHARE: u32 = 65;

@@ -12,7 +12,7 @@ use super::autoscaler::Plan;
 use super::fault::{Kind, Target};
 use super::levels::Upgrade;
 use super::setup::{Setup, Workload};
-use crate::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome};
 
 /// Something that happens.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]

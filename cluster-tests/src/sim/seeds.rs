@@ -17,8 +17,8 @@ use tokio::time::{Instant, timeout};
 
 use super::run::Report;
 use super::scenario::{self, Scenario};
-use crate::failure::{Failure, Outcome};
-use crate::figures::{exit, figure, note};
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::figures::{exit, figure, note};
 use crate::jepsen::nemesis::faketime;
 
 /// How much address space a seed may use, in KiB.

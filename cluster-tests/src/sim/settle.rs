@@ -17,7 +17,7 @@ use quorate::pubsub::Kind;
 use super::clients::perform::perform;
 use super::setup::Workload;
 use super::world::World;
-use crate::history::{Answer, Call, Line, Outcome};
+use crate::check::history::{Answer, Call, Line, Outcome};
 
 /// How long the cluster may take to come to rest, beside the time after which a silent voter is replaced.
 const REST_MAX: Duration = Duration::from_secs(15);

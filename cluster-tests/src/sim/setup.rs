@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use super::autoscaler::Plan;
 use super::fault::Kind;
 use super::levels::Upgrade;
-use crate::chance::Chance;
+use crate::harness::chance::Chance;
 
 /// What clients do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

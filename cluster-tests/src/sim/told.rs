@@ -11,7 +11,7 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::fmt::format::Writer;
 use tracing_subscriber::fmt::time::FormatTime;
 
-use crate::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome};
 
 thread_local! {
     /// The world's time, and the machine that takes its step.

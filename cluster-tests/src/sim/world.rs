@@ -22,8 +22,8 @@ use super::invariants::Invariants;
 use super::setup::Setup;
 use super::told;
 use super::view::View;
-use crate::chance::Chance;
-use crate::history::{Happening, Line};
+use crate::check::history::{Happening, Line};
+use crate::harness::chance::Chance;
 
 /// How often the world looks after its machines.
 const CARE: Duration = Duration::from_millis(10);
@@ -205,7 +205,7 @@ impl World {
     pub fn note(&mut self, text: impl Into<String>) {
         let line = format!("{:>9.3} {}", self.now.as_secs_f64(), text.into());
         if self.is_verbose {
-            crate::figures::note(&line);
+            crate::harness::figures::note(&line);
         }
         if self.events.len() >= EVENTS_MAX {
             self.events.pop_front();

@@ -9,7 +9,9 @@ use std::collections::BTreeMap;
 
 use super::{is_found_by, rules, verdict};
 use crate::check::check;
-use crate::history::{Answer, Call, Happening, Installation, Line, Nanos, Operation, Outcome};
+use crate::check::history::{
+    Answer, Call, Happening, Installation, Line, Nanos, Operation, Outcome,
+};
 
 const MS: Nanos = 1_000_000;
 

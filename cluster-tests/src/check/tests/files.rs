@@ -5,8 +5,8 @@
 
 use std::path::{Path, PathBuf};
 
+use crate::check::history::read;
 use crate::check::{Rules, check};
-use crate::history::read;
 
 fn files(folder: &str) -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("histories").join(folder);

@@ -6,8 +6,10 @@
 //! it again. At 2 s the link from n1 breaks: 10 misses messages and is told.
 
 use super::{is_found_by, rules, verdict};
+use crate::check::history::{
+    Answer, Call, Installation, Line, LossCause, Nanos, Operation, Outcome,
+};
 use crate::check::{Rules, check};
-use crate::history::{Answer, Call, Installation, Line, LossCause, Nanos, Operation, Outcome};
 
 const MS: Nanos = 1_000_000;
 

@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 use self::world::{Bug, Plan};
 use super::run::Workload;
 use super::{Rules, Verdict, check};
-use crate::history::{Answer, Call, Line, Operation, Outcome};
+use crate::check::history::{Answer, Call, Line, Operation, Outcome};
 
 /// Rules for histories whose times are short.
 fn rules() -> Rules {

@@ -3,9 +3,9 @@
 //! Owns: tiny random histories, and the slow search. Does not own: the models, which both use. Invariant: the slow search has neither
 //! memory nor shortcuts.
 
-use crate::chance::Chance;
 use crate::check::linearizable::{Answer, Entry, search, shortest};
 use crate::check::models::{State, Step};
+use crate::harness::chance::Chance;
 
 fn brute_force(entries: &[Entry], taken: &mut Vec<usize>, state: State) -> bool {
     let open = |entry: usize| !taken.contains(&entry);

@@ -5,9 +5,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::chance::Chance;
+use crate::check::history::{Answer, Call, Line, Nanos, Operation, Outcome};
 use crate::check::run::Workload;
-use crate::history::{Answer, Call, Line, Nanos, Operation, Outcome};
+use crate::harness::chance::Chance;
 
 const MS: Nanos = 1_000_000;
 

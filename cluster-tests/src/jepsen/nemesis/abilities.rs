@@ -14,7 +14,7 @@ use super::Family;
 pub enum Ability {
     /// Being root outside, not in a user namespace only.
     Root,
-    /// Namespaces, a bridge, and cuts on it; see [`crate::network`].
+    /// Namespaces, a bridge, and cuts on it; see [`crate::harness::network`].
     Network,
     /// TUN devices.
     Tun,
@@ -51,7 +51,7 @@ pub struct Abilities {
 }
 
 impl Abilities {
-    /// Tries all of them. `network` is the reason that [`crate::network::enter`] gave, if it could not.
+    /// Tries all of them. `network` is the reason that [`crate::harness::network::enter`] gave, if it could not.
     #[must_use]
     pub fn probe(network: Option<&str>) -> Self {
         let mut found = BTreeMap::new();

@@ -14,9 +14,9 @@ use tokio::time::{Instant, sleep};
 use super::recovery::{names, recovered, start_somehow};
 use super::whom::Whom;
 use super::{Ability, Family, Fault, Field, Harm, Mode};
-use crate::chance::Chance;
-use crate::failure::{Failure, Outcome};
-use crate::process::wait_for;
+use crate::harness::chance::Chance;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::process::wait_for;
 
 const FAST: Mode = "fast clock on a follower";
 const SLOW: Mode = "slow clock on a follower";

@@ -10,7 +10,7 @@ use tokio::time::{Instant, sleep};
 use super::recovery::{provoke, recovered, start_somehow};
 use super::whom::Whom;
 use super::{Family, Fault, Field, Harm, Mode, ground};
-use crate::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome};
 
 const MODES: [(Mode, Whom); 2] =
     [("leader's disk full", Whom::Leader), ("follower's disk full", Whom::Follower)];

@@ -10,8 +10,8 @@ use tokio::time::{Instant, sleep};
 
 use super::partition::{cuts, names, shapes};
 use super::{Family, Fault, Field, Harm, Installed, Mode};
-use crate::failure::{Failure, Outcome};
-use crate::network::{Cut, isolate};
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::network::{Cut, isolate};
 
 /// How long the network stays cut, and how long whole.
 const TURN: (Duration, Duration) = (Duration::from_millis(300), Duration::from_millis(1500));

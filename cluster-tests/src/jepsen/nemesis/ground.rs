@@ -6,8 +6,8 @@
 use std::path::Path;
 
 use super::{Ability, Field};
-use crate::disks::{self, Image, Small};
-use crate::failure::Outcome;
+use crate::harness::disks::{self, Image, Small};
+use crate::harness::failure::Outcome;
 
 /// The size of each: far more than a node needs in a run, so that only a fault fills it.
 const BYTES: u64 = 768 * 1024 * 1024;

@@ -7,7 +7,7 @@
 use super::recovery::{names, recovered, start_somehow};
 use super::whom::Whom;
 use super::{Family, Fault, Field, Harm, Mode};
-use crate::failure::Outcome;
+use crate::harness::failure::Outcome;
 
 const WIPED: Mode = "killed and wiped";
 const MODES: [(Mode, Whom); 6] = [

@@ -12,8 +12,8 @@ use super::kill::wipe;
 use super::recovery::{names, recovered, running, voted};
 use super::whom::Whom;
 use super::{Family, Fault, Field, Harm, Mode};
-use crate::chance::Chance;
-use crate::failure::{Failure, Outcome};
+use crate::harness::chance::Chance;
+use crate::harness::failure::{Failure, Outcome};
 
 const JOIN: Mode = "fresh nodes join";
 const LEAVE: Mode = "a node leaves";

@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep};
 
 use super::recovery::recovered;
 use super::{Family, Fault, Field, Harm, Mode, One};
-use crate::chance::Chance;
-use crate::failure::Outcome;
+use crate::harness::chance::Chance;
+use crate::harness::failure::Outcome;
 
 const CALM: Mode = "no faults for a while";
 const MODES: [Mode; 3] = ["one family", "two families together", "three families together"];

@@ -30,9 +30,9 @@ pub use clock::{set_wall_clock, steered_by};
 pub use family::Family;
 pub use modes::{Count, Fault, Installed, Mode, Modes};
 
-use crate::chance::Chance;
-use crate::failure::{Failure, Outcome};
-use crate::process::{Group, wait_for};
+use crate::harness::chance::Chance;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::process::{Group, wait_for};
 
 /// How long the cluster may take to say who leads before a fault that needs a leader is left out.
 const LEADER_DEADLINE: Duration = Duration::from_secs(10);

@@ -11,9 +11,9 @@ use tokio::time::sleep;
 
 use super::partition::cuts;
 use super::{Family, Fault, Field, Harm, Installed, Mode};
-use crate::chance::Chance;
-use crate::failure::{Failure, Outcome};
-use crate::network::{Cut, Link, Network, Tally, isolate};
+use crate::harness::chance::Chance;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::network::{Cut, Link, Network, Tally, isolate};
 
 const LOSS: Mode = "loss";
 const DELAY: Mode = "delay and jitter";

@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep};
 use super::recovery::{names, recovered, state};
 use super::whom::Whom;
 use super::{Family, Fault, Field, Harm, Mode};
-use crate::chance::Chance;
-use crate::failure::{Failure, Outcome};
-use crate::process::{Signal, wait_for};
+use crate::harness::chance::Chance;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::process::{Signal, wait_for};
 
 const MODES: [(Mode, Whom); 5] = [
     ("leader paused", Whom::Leader),
@@ -136,8 +136,8 @@ impl Harm for Pause {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::harness::process::Process;
     use crate::jepsen::nemesis::recovery::state_of;
-    use crate::process::Process;
 
     #[tokio::test]
     async fn a_process_that_ends_by_itself_is_not_waited_for_to_stand_still() {

@@ -8,9 +8,9 @@ use std::time::Duration;
 use super::recovery::{names, recovered, start_somehow};
 use super::whom::Whom;
 use super::{Family, Fault, Field, Harm, Mode, ground};
-use crate::disks;
-use crate::failure::{Failure, Outcome};
-use crate::process::wait_for;
+use crate::harness::disks;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::process::wait_for;
 
 const MODES: [(Mode, Whom); 4] = [
     ("leader without power", Whom::Leader),

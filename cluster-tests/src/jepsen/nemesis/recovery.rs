@@ -8,9 +8,9 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use super::Field;
-use crate::door::{Effect, attempt};
-use crate::failure::{Failure, Outcome};
-use crate::process::wait_for;
+use crate::harness::endpoint::{Effect, attempt};
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::process::wait_for;
 
 /// How long every node may take to serve again once a fault is over; a dead voter is replaced only after ten seconds.
 const PATIENCE: Duration = Duration::from_secs(60);

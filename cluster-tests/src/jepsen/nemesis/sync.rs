@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep};
 use super::recovery::{poke, provoke, recovered, start_somehow};
 use super::whom::Whom;
 use super::{Family, Fault, Field, Harm, Mode};
-use crate::failure::{Failure, Outcome};
-use crate::process::{Process, Signal, wait_for};
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::process::{Process, Signal, wait_for};
 
 /// What is done to which calls, and what a node that stops for it must say; nothing where it must go on.
 struct Way {

@@ -5,7 +5,7 @@
 
 use super::Field;
 use super::recovery::running;
-use crate::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome};
 
 /// Whom.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use self::watch::Watch;
 use super::fault::{Kind, Target};
 use super::scenario::Step;
 use super::setup::{Setup, Times, Workload, odds, weighted};
-use crate::chance::Chance;
+use crate::harness::chance::Chance;
 
 /// The most processes of a fleet.
 const NODES_MAX: usize = 30;

@@ -9,7 +9,7 @@ use std::time::Duration;
 use quorate::ids::NodeId;
 use tokio::time::sleep;
 
-use crate::history::{Call, Outcome};
+use crate::check::history::{Call, Outcome};
 use crate::sim::clients::perform::perform;
 use crate::sim::world::World;
 

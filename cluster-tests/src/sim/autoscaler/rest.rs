@@ -12,7 +12,7 @@ use quorate::ids::{FormationId, NodeId};
 use quorate::node::Consistency;
 
 use super::players::{Mark, ROOMS};
-use crate::history::Call;
+use crate::check::history::Call;
 use crate::sim::clients::perform::command;
 use crate::sim::fault::Kind;
 use crate::sim::invariants::Standing;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use quorate::ids::{FormationId, NodeId};
 
-use crate::history::{Line, Nanos, Outcome};
+use crate::check::history::{Line, Nanos, Outcome};
 use crate::sim::host::Host;
 use crate::sim::world::World;
 

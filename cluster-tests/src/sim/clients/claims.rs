@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 
 use super::super::setup::odds;
 use super::ground::Ground;
-use crate::chance::Chance;
+use crate::harness::chance::Chance;
 
 const NAMES: [&str; 2] = ["room-a", "room-b"];
 /// The longest time between two operations.

@@ -15,8 +15,8 @@ use super::super::setup::Workload;
 use super::claims::Claims;
 use super::jobs::Jobs;
 use super::perform;
-use crate::chance::Chance;
-use crate::history::{Line, Nanos, Recorder};
+use crate::check::history::{Line, Nanos, Recorder};
+use crate::harness::chance::Chance;
 
 /// After how many operations a key is not used any more.
 const OPERATIONS_MAX: u32 = 300;

@@ -16,7 +16,7 @@ use tokio::time::{Instant, sleep, timeout};
 
 use super::super::setup::odds;
 use super::ground::Ground;
-use crate::chance::Chance;
+use crate::harness::chance::Chance;
 
 /// How jobs are added, with the job at the end, and how all that are left are seen.
 const QUEUES: [(&str, &str); 3] = [

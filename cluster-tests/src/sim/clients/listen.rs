@@ -14,8 +14,8 @@ use tokio::time::{Instant, timeout_at};
 
 use super::super::setup::{Workload, odds};
 use super::ground::Ground;
-use crate::chance::Chance;
-use crate::history::{Happening, Line, LossCause};
+use crate::check::history::{Happening, Line, LossCause};
+use crate::harness::chance::Chance;
 
 /// Listens until the process ends.
 pub(super) async fn run(

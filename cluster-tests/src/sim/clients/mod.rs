@@ -21,8 +21,8 @@ use quorate::node::Consistency;
 use self::ground::Ground;
 use super::host::Host;
 use super::setup::{Setup, Workload, odds};
-use crate::chance::Chance;
-use crate::history::{Answer, Call, Outcome};
+use crate::check::history::{Answer, Call, Outcome};
+use crate::harness::chance::Chance;
 
 /// The fields of a hash.
 const FIELDS: usize = 5;

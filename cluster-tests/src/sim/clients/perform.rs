@@ -12,8 +12,8 @@ use quorate::node::Error;
 use quorate::pubsub::Kind;
 use tokio::time::timeout;
 
-use crate::errors::{Effect, effect};
-use crate::history::{Answer, Call, Outcome};
+use crate::check::history::{Answer, Call, Outcome};
+use crate::harness::errors::{Effect, effect};
 
 /// Performs `call` on `key`, and waits for at most `patience`.
 pub async fn perform(

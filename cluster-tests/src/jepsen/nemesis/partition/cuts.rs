@@ -6,8 +6,8 @@
 use std::collections::BTreeSet;
 
 use super::super::{Field, Installed};
-use crate::failure::{Failure, Outcome};
-use crate::network::Cut;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::network::Cut;
 
 /// Makes these cuts and looks; `what` they are in words.
 pub(in super::super) async fn install(

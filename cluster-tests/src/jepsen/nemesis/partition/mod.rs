@@ -9,8 +9,8 @@ pub(super) mod shapes;
 use std::collections::BTreeSet;
 
 use super::{Family, Fault, Field, Harm, Installed, Mode};
-use crate::failure::Outcome;
-use crate::network::{Cut, deaf, isolate, mute};
+use crate::harness::failure::Outcome;
+use crate::harness::network::{Cut, deaf, isolate, mute};
 
 const LEADER_ALONE: Mode = "leader alone";
 const LEADER_IN_MINORITY: Mode = "leader in minority";

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::chance::Chance;
-use crate::network::{Cut, halves};
+use crate::harness::chance::Chance;
+use crate::harness::network::{Cut, halves};
 
 /// Puts the first `count` on one side and all others on the other.
 pub(in super::super) fn split(order: &[usize], count: usize) -> BTreeSet<Cut> {

@@ -1,0 +1,238 @@
+//! The loads: what one client asks of a server that is much, and within its limits.
+//!
+//! Owns: their requests, and taking the replies. Does not own: what is measured meanwhile. Invariant: requests are made before the
+//! measure begins, and replies are thrown away as they come, so that this program costs little.
+
+use std::net::SocketAddr;
+use std::ops::Range;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::probe::KEY;
+use crate::harness::client::{Arrival, Client, encode};
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::process::http_get;
+
+/// How long a load may take.
+const PATIENCE: Duration = Duration::from_secs(300);
+/// How many elements a request adds.
+const BATCH: usize = 1_000;
+/// What the last reply is, behind those of the load.
+const LAST: &[u8] = b"that was the load";
+/// The value that a transaction reads again and again.
+const LARGE: usize = 15_000_000;
+/// How often.
+const READS: usize = 1_000;
+/// How many clients come at once.
+const CLIENTS: usize = 1_100;
+
+/// One load.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Load {
+    Pings,
+    SetGrows,
+    SetReply,
+    SetDeleted,
+    HashGrows,
+    HashReply,
+    HashUnlinked,
+    Flush,
+    SetsUnited,
+    SetsIntersected,
+    SetPopped,
+    ListPopped,
+    SetOfOneRequest,
+    HashOfOneRequest,
+    ListOfOneRequest,
+    KeysDeleted,
+    Transaction,
+    Clients,
+}
+
+impl Load {
+    /// All, in the order in which one leaves what the next one needs.
+    pub(super) const ALL: [Self; 18] = [
+        Self::Pings,
+        Self::SetGrows,
+        Self::SetReply,
+        Self::SetDeleted,
+        Self::HashGrows,
+        Self::HashReply,
+        Self::HashUnlinked,
+        Self::Flush,
+        Self::SetsUnited,
+        Self::SetsIntersected,
+        Self::SetPopped,
+        Self::ListPopped,
+        Self::SetOfOneRequest,
+        Self::HashOfOneRequest,
+        Self::ListOfOneRequest,
+        Self::KeysDeleted,
+        Self::Transaction,
+        Self::Clients,
+    ];
+
+    /// What it is, with `count` elements.
+    pub(super) fn name(self, count: usize) -> String {
+        match self {
+            Self::Pings => format!("{count} PINGs in a pipeline"),
+            Self::SetGrows => format!("a set grows to {count} members"),
+            Self::SetReply => format!("SMEMBERS of {count}"),
+            Self::SetDeleted => format!("DEL of a set of {count}"),
+            Self::HashGrows => format!("a hash grows to {count} fields"),
+            Self::HashReply => format!("HGETALL of {count}"),
+            Self::HashUnlinked => format!("UNLINK of a hash of {count}"),
+            Self::Flush => format!("FLUSHALL of a set of {count}"),
+            Self::SetsUnited => format!("SUNIONSTORE of {count}"),
+            Self::SetsIntersected => format!("SINTERSTORE of {count}"),
+            Self::SetPopped => format!("SPOP of {}", count / 2),
+            Self::ListPopped => format!("LPOP of {}", count / 2),
+            Self::SetOfOneRequest => format!("one SADD of {count}"),
+            Self::HashOfOneRequest => format!("one HSET of {count}"),
+            Self::ListOfOneRequest => format!("one RPUSH of {count}"),
+            Self::KeysDeleted => format!("one DEL of {count}"),
+            Self::Transaction => format!("EXEC with {READS} GETs of 15 MB"),
+            Self::Clients => format!("{CLIENTS} clients at once"),
+        }
+    }
+
+    /// Sends what must be there before the load.
+    pub(super) async fn prepare(self, address: SocketAddr, count: usize) -> Outcome {
+        let mut request = encode(&[b"SET", KEY.as_bytes(), b"a small value"]);
+        if matches!(self, Self::Flush | Self::SetsUnited | Self::SetsIntersected | Self::SetPopped)
+        {
+            request.extend(growth(b"SADD", b"set", count));
+            request.extend(encode(&[b"SADD", b"few", b"element:1", b"element:2", b"other"]));
+        } else if self == Self::ListPopped {
+            request.extend(growth(b"RPUSH", b"list", count));
+        } else if self == Self::Transaction {
+            request.extend(encode(&[b"SET", b"large", "v".repeat(LARGE).as_bytes()]));
+        }
+        exchange(address, request).await.map(drop)
+    }
+
+    /// Makes the requests of the load.
+    pub(super) fn requests(self, count: usize) -> Vec<u8> {
+        match self {
+            Self::Pings => encode(&[b"PING"]).repeat(count),
+            Self::SetGrows => growth(b"SADD", b"set", count),
+            Self::SetReply => encode(&[b"SMEMBERS", b"set"]),
+            Self::SetDeleted => encode(&[b"DEL", b"set"]),
+            Self::HashGrows => growth(b"HSET", b"hash", count),
+            Self::HashReply => encode(&[b"HGETALL", b"hash"]),
+            Self::HashUnlinked => encode(&[b"UNLINK", b"hash"]),
+            Self::Flush => encode(&[b"FLUSHALL"]),
+            Self::SetsUnited => encode(&[b"SUNIONSTORE", b"stored", b"set", b"few"]),
+            Self::SetsIntersected => encode(&[b"SINTERSTORE", b"stored", b"set", b"stored"]),
+            Self::SetPopped => {
+                let half = (count / 2).to_string();
+                [encode(&[b"SPOP", b"set", half.as_bytes()]), encode(&[b"FLUSHALL"])].concat()
+            }
+            Self::ListPopped => {
+                let half = (count / 2).to_string();
+                [encode(&[b"LPOP", b"list", half.as_bytes()]), encode(&[b"FLUSHALL"])].concat()
+            }
+            Self::SetOfOneRequest => elements(&[b"SADD", b"set"], 0..count, false),
+            Self::HashOfOneRequest => elements(&[b"HSET", b"hash"], 0..count, true),
+            Self::ListOfOneRequest => elements(&[b"RPUSH", b"list"], 0..count, false),
+            Self::KeysDeleted => elements(&[b"DEL", b"set", b"hash", b"list"], 0..count, false),
+            Self::Transaction => {
+                let reads = encode(&[b"GET", b"large"]).repeat(READS);
+                [encode(&[b"MULTI"]), reads, encode(&[b"EXEC"])].concat()
+            }
+            Self::Clients => Vec::new(),
+        }
+    }
+
+    /// Puts the load on the server, which tells its health at `http` if it does; tells what came of it.
+    pub(super) async fn run(
+        self,
+        address: SocketAddr,
+        http: Option<SocketAddr>,
+        requests: Vec<u8>,
+    ) -> Outcome<String> {
+        if self == Self::Clients {
+            crowd(address, http).await
+        } else {
+            exchange(address, requests).await
+        }
+    }
+}
+
+/// Requests that fill a collection.
+fn growth(command: &[u8], key: &[u8], count: usize) -> Vec<u8> {
+    let has_values = command == b"HSET";
+    let batches = (0..count).step_by(BATCH).map(|first| first..count.min(first + BATCH));
+    batches.flat_map(|batch| elements(&[command, key], batch, has_values)).collect()
+}
+
+/// One request with elements behind the words.
+fn elements(words: &[&[u8]], numbers: Range<usize>, has_values: bool) -> Vec<u8> {
+    let names: Vec<String> = numbers.map(|number| format!("element:{number}")).collect();
+    let mut words = words.to_vec();
+    for name in &names {
+        words.push(name.as_bytes());
+        if has_values {
+            words.push(b"value");
+        }
+    }
+    encode(&words)
+}
+
+/// Sends requests and takes all replies; tells how much came.
+async fn exchange(address: SocketAddr, mut requests: Vec<u8>) -> Outcome<String> {
+    requests.extend(encode(&[b"ECHO", LAST]));
+    let stream = TcpStream::connect(address).await?;
+    stream.set_nodelay(true)?;
+    let (mut reader, mut writer) = stream.into_split();
+    let writing = tokio::spawn(async move {
+        // A server that ends the connection is noticed by the reader.
+        drop(writer.write_all(&requests).await);
+        writer
+    });
+    let last = [LAST, b"\r\n"].concat();
+    let reading = async {
+        let (mut buffer, mut end, mut size) = (vec![0; 1 << 20], Vec::new(), 0);
+        while !end.ends_with(&last) {
+            let count = reader.read(&mut buffer).await.unwrap_or(0);
+            if count == 0 {
+                return format!("closed after {} MB", size / 1_000_000);
+            }
+            size += count;
+            let came = buffer.get(..count).unwrap_or_default();
+            end.extend_from_slice(came.get(count.saturating_sub(last.len())..).unwrap_or(came));
+            end.drain(..end.len().saturating_sub(last.len()));
+        }
+        format!("{} MB of replies", size / 1_000_000)
+    };
+    let told = timeout(PATIENCE, reading).await;
+    let told = told.map_err(|_| Failure::new(format!("no end of the load within {PATIENCE:?}")))?;
+    drop(writing.await);
+    Ok(told)
+}
+
+/// Lets many clients in, all at once; each must be served or told that there are too many, and the server's health must be told
+/// while they are there.
+async fn crowd(address: SocketAddr, http: Option<SocketAddr>) -> Outcome<String> {
+    let (mut inside, mut refused) = (Vec::new(), 0);
+    for number in 0..CLIENTS {
+        let mut client = Client::connect(address).await?;
+        client.send(&encode(&[b"PING"])).await?;
+        match client.next(crate::harness::client::REPLY_DEADLINE).await? {
+            Arrival::Reply(reply) if reply.error_text().is_none() => inside.push(client),
+            Arrival::Reply(reply) if reply.to_string().contains("max number of clients") => {
+                refused += 1;
+            }
+            other @ (Arrival::Reply(_) | Arrival::Closed | Arrival::Nothing) => {
+                return Err(Failure::new(format!("client {number} got {other:?}")));
+            }
+        }
+    }
+    if let Some(http) = http {
+        http_get(http, "/healthz").await?;
+    }
+    Ok(format!("{} served, {refused} refused", inside.len()))
+}

@@ -1,0 +1,5 @@
+//! Compatibility with Redis and its clients.
+
+pub mod driver;
+pub mod presence;
+pub mod script;

@@ -1,0 +1,20 @@
+//! What all tools share: processes, networks, disks, clients and printed figures.
+//!
+//! Owns no check of the product. Invariant: nothing here waits without a deadline.
+
+pub mod chance;
+pub mod client;
+pub mod disks;
+pub mod endpoint;
+pub mod errors;
+pub mod failure;
+pub mod figures;
+pub mod heard;
+pub mod load;
+pub mod metrics;
+pub mod network;
+pub mod pace;
+pub mod process;
+pub mod reply;
+pub mod sampler;
+pub mod whole;

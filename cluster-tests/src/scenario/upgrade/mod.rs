@@ -1,0 +1,232 @@
+//! An upgrade from the last release, its rollback, and changes of settings: node by node, under checked load.
+//!
+//! Owns the order of the steps and what must hold after each. Does not build the last release; `.ci/released` does. Invariant: no
+//! command fails, and the history of each run is linearizable.
+
+mod load;
+
+use std::path::PathBuf;
+use std::time::Duration;
+
+use serde_json::Value;
+
+use self::load::Load;
+use crate::harness::chance::Chance;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::process::status;
+use crate::harness::process::{Group, Plan, wait_for};
+
+const PATIENCE: Duration = Duration::from_secs(60);
+/// Three voters and an observer.
+const SLOTS: [usize; 4] = [1, 2, 3, 4];
+const NEW_COMMAND: &str = "QUORATE.SET key_max 32KiB";
+
+/// Where a fleet keeps its state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Kind {
+    Memory,
+    DataFolders,
+    OneMachine,
+}
+
+/// The command line.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Line {
+    /// The program of the last release
+    #[arg(long, value_name = "PROGRAM")]
+    from: PathBuf,
+    /// Only these kinds of fleet
+    #[arg(
+        long,
+        value_enum,
+        value_delimiter = ',',
+        default_value = "memory,data-folders,one-machine"
+    )]
+    only: Vec<Kind>,
+}
+
+/// Runs it, and prints a line for each kind of fleet.
+///
+/// # Errors
+/// When a command fails, a write is lost, or a step does not end as it must.
+#[expect(clippy::print_stdout, reason = "a tool for a terminal")]
+pub async fn run(line: &Line) -> Outcome {
+    for kind in line.only.iter().copied() {
+        let group = Group::new(Plan { durable: kind == Kind::DataFolders, ..Plan::default() })?;
+        let (released, chance) = (line.from.canonicalize()?, Chance::new(None));
+        let mut fleet = Fleet { kind, group, released, chance, load: Load::new() };
+        match fleet.all_steps().await {
+            Ok(count) => {
+                println!("figure: upgrade of {kind:?}: {count} commands, none failed, linearizable")
+            }
+            Err(failure) => {
+                println!("logs are kept in {}", fleet.group.keep().display());
+                return Err(failure.during(format!("{kind:?}")));
+            }
+        }
+    }
+    Ok(())
+}
+
+struct Fleet {
+    kind: Kind,
+    group: Group,
+    released: PathBuf,
+    chance: Chance,
+    load: Load,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Program {
+    Old,
+    New,
+}
+
+fn must(holds: bool, text: impl FnOnce() -> String) -> Outcome {
+    if holds { Ok(()) } else { Err(Failure::new(text())) }
+}
+
+impl Fleet {
+    async fn all_steps(&mut self) -> Outcome<u64> {
+        if self.kind == Kind::OneMachine {
+            self.group.meet();
+        }
+        self.start_all(Program::Old).await?;
+        self.replace_each(Program::New).await.map_err(|it| it.during("the upgrade"))?;
+        self.replace_each(Program::Old).await.map_err(|it| it.during("the rollback"))?;
+        if self.kind != Kind::Memory {
+            // On one machine, a leave saves the state and a kill leaves journals. Each program reads both of the other.
+            let (old, new) = (Program::Old, Program::New);
+            for (program, is_kill) in [(new, true), (old, true), (new, false), (old, false)] {
+                self.stop_all(is_kill).await?;
+                self.start_all(program)
+                    .await
+                    .map_err(|it| it.during(format!("{program:?} after a stop")))?;
+            }
+        }
+        self.replace_each(Program::New).await.map_err(|it| it.during("the second upgrade"))?;
+        self.expect_status("/cluster/level", &2.into()).await?;
+        self.reconfigure().await.map_err(|it| it.during("changes of settings"))?;
+        self.go_back_too_late().await.map_err(|it| it.during("the rollback after the rise"))?;
+        self.load.pause().await?;
+        self.load.read_all(&self.group.open()).await?;
+        self.load.judge()
+    }
+
+    fn choose(&mut self, slot: usize, program: Program) {
+        let old = (self.released.clone(), "serve".to_owned());
+        self.group.own(slot).program = (program == Program::Old).then_some(old);
+    }
+
+    async fn start_all(&mut self, program: Program) -> Outcome {
+        SLOTS.into_iter().for_each(|slot| self.choose(slot, program));
+        self.group.start(&SLOTS).await?;
+        self.group.settle(3, PATIENCE).await?;
+        self.load.read_all(&self.group.open()).await?;
+        self.load.resume(&self.group.doors(), &mut self.chance);
+        self.load.go_on().await
+    }
+
+    async fn stop_all(&mut self, is_kill: bool) -> Outcome {
+        self.load.pause().await?;
+        if is_kill || self.kind == Kind::DataFolders {
+            return self.group.kill_all(&SLOTS).await;
+        }
+        self.group.leave(&SLOTS).await.map(drop)
+    }
+
+    async fn replace(&mut self, slot: usize, program: Program) -> Outcome {
+        self.group.leave(&[slot]).await?;
+        self.choose(slot, program);
+        self.group.start(&[slot]).await?;
+        self.group.settle(3, PATIENCE).await?;
+        self.load.go_on().await
+    }
+
+    /// Replaces each node. While both programs run, each new node must refuse a new command and name an old one.
+    async fn replace_each(&mut self, program: Program) -> Outcome {
+        for slot in SLOTS {
+            self.replace(slot, program).await?;
+            let is_new = |other: &usize| (*other <= slot) == (program == Program::New);
+            let Some(old) = SLOTS.into_iter().find(|other| !is_new(other)) else { continue };
+            for new in SLOTS.into_iter().filter(is_new) {
+                let words = format!("n{old} is too old (quorate 0.2.0)");
+                // A refusal is remembered for a second.
+                wait_for(&words, PATIENCE, || async {
+                    let reply = self.ask(new, NEW_COMMAND).await?;
+                    must(reply.contains(&words), || format!("n{new} answered {reply}"))
+                })
+                .await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn ask(&self, slot: usize, line: &str) -> Outcome<String> {
+        let node = self.group.open().into_iter().find(|node| node.slot == slot);
+        let mut client = node.ok_or_else(|| Failure::new("no such node"))?.open().await?;
+        Ok(client.ask(line).await?.to_string())
+    }
+
+    /// Waits until each node shows a value in its status.
+    async fn expect_status(&self, pointer: &str, value: &Value) -> Outcome {
+        for node in self.group.open() {
+            wait_for(pointer, PATIENCE, || async {
+                let found = status(node.http).await?.pointer(pointer).cloned();
+                must(found.as_ref() == Some(value), || format!("n{} has {found:?}", node.slot))
+            })
+            .await?;
+        }
+        Ok(())
+    }
+
+    /// Changes settings by a command, which raises the level, and then by a new configuration.
+    async fn reconfigure(&mut self) -> Outcome {
+        for (name, value, voters) in [
+            ("heartbeat_interval", "100ms", 3),
+            ("voters_target", "1", 1),
+            ("value_max", "1.0 MiB", 1),
+            ("heartbeat_interval", "60ms", 1),
+            ("voters_target", "3", 3),
+        ] {
+            let line = format!("QUORATE.SET {name} {}", value.replace(' ', ""));
+            wait_for(&line, PATIENCE, || async {
+                let reply = self.ask(2, &line).await?;
+                must(reply == "OK", || reply.clone())
+            })
+            .await?;
+            self.expect_status(&format!("/cluster/settings/{name}"), &value.into()).await?;
+            self.group.settle(voters, PATIENCE).await?;
+            self.load.go_on().await?;
+        }
+        let reply = self.ask(4, "SETRANGE large 1048576 x").await?;
+        must(reply.contains("limit 1048576"), || reply.clone())?;
+        self.group.configure("[cluster]\nheartbeat_interval = \"80ms\"\n");
+        for slot in SLOTS {
+            self.expect_status("/cluster/settings/heartbeat_interval", &"60ms".into()).await?;
+            self.replace(slot, Program::New).await?;
+        }
+        self.expect_status("/cluster/settings/heartbeat_interval", &"80ms".into()).await?;
+        self.expect_status("/cluster/settings/value_max", &"1.0 MiB".into()).await?;
+        self.load.go_on().await
+    }
+
+    /// After the rise, the old program must say why it cannot serve, and must lose nothing.
+    async fn go_back_too_late(&mut self) -> Outcome {
+        self.group.leave(&[4]).await?;
+        self.choose(4, Program::Old);
+        let unknown = "that this version does not know";
+        let durable = self.kind == Kind::DataFolders;
+        self.group.expect_refusal(4, if durable { unknown } else { "n4 is too old" }).await?;
+        self.load.go_on().await?;
+        self.choose(4, Program::New);
+        self.group.start(&[4]).await?;
+        if self.kind == Kind::OneMachine {
+            self.stop_all(true).await?;
+            self.choose(1, Program::Old);
+            self.group.expect_refusal(1, "cannot be loaded").await?;
+            self.start_all(Program::New).await?;
+        }
+        Ok(())
+    }
+}

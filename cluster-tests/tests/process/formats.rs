@@ -1,0 +1,119 @@
+//! Data that earlier versions have stored.
+//!
+//! Owns: what must be found in the files below `data/format-1`, which the first released version wrote: a data folder that has only a
+//! log, one that has a snapshot and a log behind it, and a backup. Does not own: their bytes. Invariant: these files never change; another
+//! format gets a folder of its own.
+
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use cluster_tests::harness::client::Client;
+use cluster_tests::harness::failure::{Failure, Outcome};
+use cluster_tests::harness::process::Cluster;
+
+/// When the keys expire that have a deadline at an instant: in the year 2100.
+const INSTANT: i64 = 4_102_444_800;
+
+fn stored(name: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("data/format-1").join(name)
+}
+
+/// Starts a node on a copy of a data folder.
+async fn open(name: &str) -> Outcome<Cluster> {
+    Cluster::start_with(1, |_, options, folder| {
+        let unpacked =
+            Command::new("tar").arg("xzf").arg(stored(name)).current_dir(folder).status()?;
+        if !unpacked.success() {
+            return Err(Failure::new(format!("tar ended with {unpacked}")));
+        }
+        options.more.extend(["--data-dir".to_owned(), folder.join("data").display().to_string()]);
+        Ok(())
+    })
+    .await
+}
+
+/// Compares the replies to some commands, as they are shown, with those that the version gave which wrote the data.
+async fn expect(client: &mut Client, exchanges: &[(&str, &str)]) -> Outcome {
+    for (line, expected) in exchanges {
+        let found = client.ask(line).await?.to_string().replace("(integer) ", "");
+        assert_eq!(found, *expected, "{line}");
+    }
+    Ok(())
+}
+
+/// What stands in the released folder, and in the released backup of it.
+async fn is_whole(cluster: &Cluster) -> Outcome {
+    let mut client = cluster.nodes[0].client().await?;
+    expect(
+        &mut client,
+        &[
+            ("DBSIZE", "308"),
+            ("GET binary", r#""\x00\x01\xff""#),
+            ("GET count", r#""42""#),
+            ("INCR count", "43"),
+            ("GET float", r#""1.25""#),
+            ("HGETALL hash", r#"["f1", "v1", "f2", "v2", "n", "7"]"#),
+            ("LRANGE list 0 -1", r#"["one", "two", "three", "two"]"#),
+            ("SMISMEMBER set 1 2 3 a b c d", "[1, 1, 1, 1, 1, 1, 0]"),
+            ("EXPIRETIME later", &INSTANT.to_string()),
+        ],
+    )
+    .await?;
+    for number in 1..=300 {
+        let expected = format!("{}{number}", "x".repeat(40));
+        let found = client.ask(&format!("GET bulk:{number}")).await?;
+        assert_eq!(found.bytes(), Some(expected.as_bytes()), "bulk:{number}");
+    }
+    client.ask("SELECT 3").await?;
+    expect(&mut client, &[("DBSIZE", "1"), ("GET other-db", r#""yes""#)]).await
+}
+
+#[tokio::test]
+async fn a_log_of_the_first_version_is_read_whole() -> Outcome {
+    let mut cluster = open("log.tar.gz").await?;
+    is_whole(&cluster).await?;
+    // What this version has added is read again too.
+    cluster.nodes[0].client().await?.ask("SET count 42").await?;
+    cluster.start_again().await?;
+    is_whole(&cluster).await
+}
+
+#[tokio::test]
+async fn a_snapshot_of_the_first_version_and_the_log_behind_it_are_read_whole() -> Outcome {
+    let cluster = open("snapshot-and-log.tar.gz").await?;
+    let mut client = cluster.nodes[0].client().await?;
+    expect(&mut client, &[("DBSIZE", "11"), ("GET behind", r#""snapshot""#)]).await?;
+    for database in [0, 3] {
+        client.ask(&format!("SELECT {database}")).await?;
+        expect(
+            &mut client,
+            &[
+                ("GET string", &format!(r#""text-{database}""#)),
+                ("GET number", r#""42""#),
+                ("GET fraction", r#""1.25""#),
+                ("HGETALL hash", r#"["f1", "v1", "f2", "v2", "n", "7"]"#),
+                ("SMISMEMBER numbers 1 2 3 4", "[1, 1, 1, 0]"),
+                ("SMISMEMBER members 1 a b c", "[1, 1, 1, 0]"),
+                ("LRANGE list 0 -1", r#"["one", "two", "three", "two"]"#),
+                ("EXPIRETIME until", &INSTANT.to_string()),
+                ("EXPIRETIME hash-until", &(INSTANT + 1).to_string()),
+                ("HGET hash-until f", r#""v""#),
+            ],
+        )
+        .await?;
+        // It was set for 2,000,000,000 s in December 2026.
+        let end = client.ask("EXPIRETIME after").await?.to_string();
+        assert!(end.starts_with("(integer) 37975652"), "{end}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn a_backup_of_the_first_version_is_the_beginning_of_a_cluster() -> Outcome {
+    let cluster = Cluster::start_with(1, |_, options, _| {
+        let file = stored("backup.quorate").display().to_string();
+        options.more.extend(["--restore".to_owned(), file]);
+        Ok(())
+    });
+    is_whole(&cluster.await?).await
+}

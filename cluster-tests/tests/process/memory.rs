@@ -1,0 +1,191 @@
+//! Nodes as processes under a limit on memory, with a state that clients fill.
+//!
+//! Owns: the default limit, its warning, and what a full cluster still does. Does not own: the size of each value;
+//! the keyspace's tests have that. Invariant: no fixed port, no pause but to wait for a condition.
+#![cfg(target_os = "linux")]
+
+use std::time::Duration;
+
+use cluster_tests::harness::client::Client;
+use cluster_tests::harness::failure::{Failure, Outcome};
+use cluster_tests::harness::process::{Cluster, FORM_DEADLINE, Node, Signal, http_get, wait_for};
+use cluster_tests::harness::reply::Reply;
+use tokio::sync::Mutex;
+
+/// What each process may take, in bytes.
+const DATA_MAX: u64 = 400_000_000;
+
+/// Held by each test, so that their nodes do not take the processor from each other.
+static TURN: Mutex<()> = Mutex::const_new(());
+
+/// One request for each type of value, and a script. `#` is a number, and `V` a value that begins with it.
+const WRITES: [&str; 7] = [
+    "SET string:# V",
+    "HSET hash # V",
+    "RPUSH list V",
+    "SADD set V",
+    "ZADD sorted # V",
+    "XADD stream * field V",
+    "EVAL redis.call('DEL','none')redis.call('SET',KEYS[1],ARGV[1]) 1 script:# V",
+];
+
+fn is_refused(reply: &Reply) -> bool {
+    reply.error_text().is_some_and(|text| text.starts_with("OOM "))
+}
+
+/// Sends requests in turn, with values of `size` bytes, until one is refused.
+async fn fill(client: &mut Client, requests: &[&str], size: usize) -> Outcome {
+    for (number, request) in requests.iter().cycle().take(100_000).enumerate() {
+        let (request, value) = (request.replace('#', &number.to_string()), number.to_string());
+        let value = value.clone() + &"x".repeat(size - value.len());
+        let words = request.split(' ').map(|word| if word == "V" { &value } else { word });
+        let reply = client.call(&words.map(str::as_bytes).collect::<Vec<_>>()).await?;
+        if reply.error_text().is_some() {
+            assert!(is_refused(&reply), "{request}: {reply}");
+            return Ok(());
+        }
+    }
+    Err(Failure::new("nothing was refused"))
+}
+
+/// `used_memory` and `maxmemory`, once the node has all that was written.
+async fn usage(node: &Node) -> Outcome<[u64; 2]> {
+    let mut client = node.client().await?;
+    client.ask("DBSIZE").await?;
+    let info = client.ask("INFO memory").await?;
+    let info = String::from_utf8_lossy(info.bytes().unwrap_or_default()).into_owned();
+    let field = |name| info.lines().find_map(|line| line.strip_prefix(name)?.parse().ok());
+    let both = field("used_memory:").zip(field("maxmemory:"));
+    both.map(Into::into).ok_or_else(|| Failure::new(info.clone()))
+}
+
+async fn limited(count: usize, is_durable: bool) -> Outcome<Cluster> {
+    let cluster = Cluster::start_with(count, |place, options, _| {
+        options.data_max = Some(DATA_MAX);
+        if is_durable {
+            options.more = vec!["--data-dir".into(), format!("data-{place}")];
+        }
+        Ok(())
+    })
+    .await?;
+    wait_for("a limit", FORM_DEADLINE, || async {
+        let [_, limit] = usage(&cluster.nodes[0]).await?;
+        (1..DATA_MAX / 4).contains(&limit).then_some(()).ok_or_else(|| Failure::new("none"))
+    })
+    .await?;
+    Ok(cluster)
+}
+
+/// Fills three nodes, restarts them, and adds a fourth.
+async fn survive(is_durable: bool) -> Outcome {
+    let _turn = TURN.lock().await;
+    let mut cluster = limited(3, is_durable).await?;
+    cluster.votes().await?;
+    let mut client = cluster.nodes[0].client().await?;
+    fill(&mut client, &WRITES, 40_000).await?;
+    // A node shows that it serves by a small write.
+    assert_eq!(client.ask("DEL string:0 string:7").await?, Reply::Integer(2));
+    let [used, limit] = usage(&cluster.nodes[0]).await?;
+    assert!(used > limit / 100 * 99, "{used} of {limit}");
+
+    let killed = if is_durable { 0..3 } else { 2..3 };
+    for node in &mut cluster.nodes[killed] {
+        node.process.signal(Signal::Kill)?;
+        node.process.wait(Duration::from_secs(20)).await?;
+    }
+    if is_durable {
+        cluster.start_again().await?;
+        cluster.options[0].more = vec!["--data-dir".into(), "data-new".into()];
+    } else {
+        let (options, folder) = (&cluster.options[2], cluster.folder.path());
+        cluster.nodes[2] = Node::start(&cluster.program, options, folder).await?;
+    }
+    cluster.join().await?;
+    for node in &cluster.nodes {
+        node.serves().await?;
+        assert_eq!(usage(node).await?[0], used);
+    }
+
+    let mut client = cluster.nodes[3].client().await?;
+    assert!(is_refused(&client.ask("SETRANGE more 200000 x").await?));
+    assert_eq!(client.ask("HSET roomcaches room {}").await?, Reply::Integer(1));
+    assert_eq!(client.ask("DEL list").await?, Reply::Integer(1));
+    assert_eq!(client.ask("SETRANGE more 200000 x").await?, Reply::Integer(200_001));
+    Ok(())
+}
+
+#[tokio::test]
+async fn full_nodes_in_memory_survive_restart_and_take_in_a_new_node() -> Outcome {
+    survive(false).await
+}
+
+#[tokio::test]
+async fn full_nodes_with_data_folders_survive_restart_and_take_in_a_new_node() -> Outcome {
+    survive(true).await
+}
+
+#[tokio::test]
+async fn each_type_and_scripts_fill_a_chosen_limit_and_the_node_warns() -> Outcome {
+    const LIMIT: u64 = 1 << 20;
+    let _turn = TURN.lock().await;
+    let cluster = limited(1, false).await?;
+    let node = &cluster.nodes[0];
+    let mut client = node.client().await?;
+    assert_eq!(client.ask("CONFIG SET maxmemory 1mb").await?.error_text(), None);
+    assert_eq!(
+        client.ask("CONFIG GET maxmemory").await?.to_string(),
+        r#"["maxmemory", "1048576"]"#
+    );
+    for request in WRITES {
+        client.ask("FLUSHALL").await?;
+        fill(&mut client, &[request], 4_000).await?;
+        let [used, _] = usage(node).await?;
+        assert!((LIMIT - 8_000..=LIMIT + LIMIT / 16).contains(&used), "{request}: {used}");
+    }
+
+    // A script that meets the limit between its writes has no effect.
+    client.ask("FLUSHALL").await?;
+    let endless = b"for n = 1, 1e6 do redis.call('SETRANGE', n, 100000, 'x') end";
+    assert!(is_refused(&client.call(&[b"EVAL", endless, b"0"]).await?));
+    assert_eq!(client.ask("DBSIZE").await?, Reply::Integer(0));
+
+    // A transaction that is refused runs no script, and the script behind it is not mistaken for that one.
+    client.ask("SETRANGE large 1048000 x").await?;
+    client.ask("MULTI").await?;
+    client.call(&[b"EVAL", b"return redis.call('DEL', 'large')", b"0"]).await?;
+    client.call(&[b"SET", b"more", &[b'x'; 1000]]).await?;
+    assert!(is_refused(&client.ask("EXEC").await?));
+    let length = b"return redis.call('STRLEN', 'large')";
+    assert_eq!(client.call(&[b"EVAL", length, b"0"]).await?, Reply::Integer(1_048_001));
+
+    wait_for("a warning", FORM_DEADLINE, || async {
+        let log = node.process.log();
+        log.contains("the largest keys are '").then_some(()).ok_or_else(|| Failure::new(log))
+    })
+    .await?;
+    let (_, metrics) = http_get(node.http, "/metrics").await?;
+    assert!(metrics.contains("\nquorate_state_max_bytes 1048576\n"), "{metrics}");
+    assert!(metrics.contains("\nquorate_state_bytes 1048118\n"), "{metrics}");
+    Ok(())
+}
+
+#[tokio::test]
+async fn idle_connections_free_their_buffers() -> Outcome {
+    const CONNECTIONS: u64 = 100;
+    let _turn = TURN.lock().await;
+    let cluster = Cluster::start(1).await?;
+    let node = &cluster.nodes[0];
+    let (before, value) = (node.process.resident()?, vec![b'x'; 2 << 20]);
+    let mut pool = Vec::new();
+    for _ in 0..CONNECTIONS {
+        let mut client = node.client().await?;
+        // A read, so that the log keeps nothing of it.
+        assert_eq!(client.call(&[b"SISMEMBER", b"set", &value]).await?, Reply::Integer(0));
+        pool.push(client);
+    }
+    wait_for("the memory to be freed", Duration::from_secs(60), || async {
+        let each = node.process.resident()?.saturating_sub(before) / CONNECTIONS;
+        (each < 256 << 10).then_some(()).ok_or_else(|| Failure::new(format!("{each} bytes each")))
+    })
+    .await
+}
