@@ -107,7 +107,7 @@ enum Tool {
     /// A program with a node and responders inside; a part of `requests`
     #[command(hide = true)]
     RequestPeer(requests::peer::Line),
-    /// Binds state through a RESP door and holds it; a part of `bound`
+    /// Binds state through a Redis port and holds it; a part of `bound`
     #[command(hide = true)]
     Hold(bound::HoldLine),
     /// A program with a node inside; a part of other tools

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster_tests::harness::chance::Chance;
-use cluster_tests::harness::endpoint::{Door, Effect, attempt};
+use cluster_tests::harness::endpoint::{Effect, Endpoint, attempt};
 use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::network::{self, Entered};
 use cluster_tests::harness::process::{Group, Plan};
@@ -133,7 +133,7 @@ async fn one(
     nemesis.prepare(&mut field).await?;
     field.group.start(&slots).await?;
     field.group.settle(3, SETTLE).await?;
-    let load = Load::start(field.group.doors());
+    let load = Load::start(field.group.endpoints());
     let result = faults(&mut nemesis, &mut field, all_modes, &load).await;
     let written = load.finish();
     println!("{family}: {written} writes answered; {}", field.modes);
@@ -171,10 +171,11 @@ struct Load {
 }
 
 impl Load {
-    fn start(doors: watch::Receiver<Vec<Door>>) -> Self {
+    fn start(endpoints: watch::Receiver<Vec<Endpoint>>) -> Self {
         let (stop, done) = (Arc::<AtomicBool>::default(), Arc::<AtomicU64>::default());
-        let clients = (0..3)
-            .map(|id| tokio::spawn(write(id, doors.clone(), Arc::clone(&stop), Arc::clone(&done))));
+        let clients = (0..3).map(|id| {
+            tokio::spawn(write(id, endpoints.clone(), Arc::clone(&stop), Arc::clone(&done)))
+        });
         let clients = clients.collect();
         Self { stop, done, clients }
     }
@@ -190,7 +191,7 @@ impl Load {
 
 async fn write(
     id: usize,
-    doors: watch::Receiver<Vec<Door>>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
     stop: Arc<AtomicBool>,
     done: Arc<AtomicU64>,
 ) {
@@ -198,12 +199,12 @@ async fn write(
     let mut number = 0_usize;
     while !stop.load(Ordering::Relaxed) {
         number += 1;
-        let door = {
-            let doors = doors.borrow();
-            doors.get((id + number) % doors.len().max(1)).cloned()
+        let endpoint = {
+            let endpoints = endpoints.borrow();
+            endpoints.get((id + number) % endpoints.len().max(1)).cloned()
         };
-        let Some(mut client) = (match door {
-            Some(door) => door.open().await.ok(),
+        let Some(mut client) = (match endpoint {
+            Some(endpoint) => endpoint.open().await.ok(),
             None => None,
         }) else {
             sleep(Duration::from_millis(20)).await;

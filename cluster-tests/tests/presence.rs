@@ -110,14 +110,14 @@ async fn on_redis(report: &mut Report, program: &Path) -> Outcome {
     Ok(())
 }
 
-/// A presence that knows only Redis, at the doors of three nodes.
-async fn on_doors(report: &mut Report) -> Outcome {
+/// A presence that knows only Redis, at the ports of three nodes.
+async fn on_endpoints(report: &mut Report) -> Outcome {
     let cluster = Cluster::start(3).await?;
     let mut presences = Vec::new();
     for address in cluster.resp() {
         presences.extend(redis::presences(&redis::at(address), 1)?);
     }
-    let ground = Ground::new("door", presences)?;
+    let ground = Ground::new("port", presences)?;
     report.suite(&ground).await;
     Ok(())
 }
@@ -134,8 +134,8 @@ async fn run(report: &mut Report) {
             Ok(())
         }
     };
-    let doors = on_doors(report).await;
-    let all = [("local", local), ("cluster", cluster), ("redis", redis), ("door", doors)];
+    let endpoints = on_endpoints(report).await;
+    let all = [("local", local), ("cluster", cluster), ("redis", redis), ("port", endpoints)];
     for (name, outcome) in all {
         if outcome.is_err() {
             report.add(name, &outcome);

@@ -3,7 +3,7 @@
 //! Owns: a load at a fixed rate, the processor time of the leader, the lag of observers inside this process. Does not own: how
 //! observers follow. Invariant: every side gets the same load on a cluster of its own, and the sides take turns.
 //!
-//! The lag is the time from a write's acknowledgement, given by the leader's RESP door, until a local read of a node inside
+//! The lag is the time from a write's acknowledgement, given by the leader's Redis port, until a local read of a node inside
 //! this program sees it; it looks once a millisecond.
 
 use std::fmt;

@@ -16,7 +16,7 @@ pub struct Rules {
     /// By how much a key may go too early or too late (ms): a tick of the leader, and how far clocks may run apart. Default: 250.
     pub expiry_epsilon_ms: u64,
     /// How long after the end of a process what it had bound may be seen, while there are no faults (ms): the session timeout,
-    /// an election, and some room. Default: 5,000.
+    /// an election, and a margin. Default: 5,000.
     pub bound_gone_within_ms: u64,
     /// Whether no live process may lose its session while there are no faults. Default: yes.
     pub sessions_survive_calm: bool,

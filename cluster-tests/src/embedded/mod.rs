@@ -1,8 +1,8 @@
-//! A program with a node inside, which clients reach through the Rust interface instead of the Redis door.
+//! A program with a node inside, which clients reach through the Rust interface instead of the Redis port.
 //!
 //! Owns: starting the node from the command line that `quorate serve` takes, its `ready` line and its leave. Does not own: how an
 //! operation is executed (`port`). Invariant: seen from its process group it is a node like the others: the same addresses, the
-//! same signals, the same HTTP door.
+//! same signals, the same HTTP port.
 #![expect(clippy::print_stdout, reason = "the ready line is for the one that started this program")]
 
 mod port;

@@ -1,8 +1,8 @@
-//! The door of the program with a node inside: the words of a request become calls of the Rust interface.
+//! The port of the program with a node inside: the words of a request become calls of the Rust interface.
 //!
 //! Owns: the small protocol (requests and replies in the frames of RESP3, one request at a time) and what each word calls:
 //! `Node::execute`, `Node::revision`, `Node::bound`, `Node::publish`, a subscriber. Does not own: judgement. Invariant: nothing
-//! goes through the Redis door's own code.
+//! goes through the Redis port's own code.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
 use bytes::{Bytes, BytesMut};

@@ -17,7 +17,7 @@ pub const SMALL: &str = "6m";
 /// Cuts a mounted file system off without writing its journal: `FS_IOC_SHUTDOWN` with `NOLOGFLUSH`.
 const CUT: &str = "import fcntl, os, struct, sys\n\
 for folder in sys.argv[1:]:\n  fcntl.ioctl(os.open(folder, os.O_RDONLY), 0x8004587D, struct.pack('I', 2))";
-/// The file that takes all room.
+/// The file that takes all space.
 const FILLER: &str = "filler";
 
 fn run(program: &str, arguments: &[&str]) -> Outcome {
@@ -140,10 +140,10 @@ pub fn cut(images: &[&Image]) -> Outcome {
     run("python3", &arguments)
 }
 
-/// Takes all the room that is left below `folder`, into one file.
+/// Takes all the space that is left below `folder`, into one file.
 ///
 /// # Errors
-/// When there is room left all the same.
+/// When there is space left all the same.
 pub fn fill(folder: &Path) -> Outcome {
     let filler = folder.join(FILLER);
     let df = Command::new("df").args(["--output=avail", "-B1"]).arg(folder).output()?;
@@ -153,7 +153,7 @@ pub fn fill(folder: &Path) -> Outcome {
         drop(run("fallocate", &["-l", left, text(&filler)?]));
     }
     let mut filler = std::fs::File::options().append(true).create(true).open(filler)?;
-    // In smaller and smaller pieces, since the last whole one may leave some room.
+    // In smaller and smaller pieces, since the last whole one may leave some space.
     for piece in [1 << 20, 64 << 10, 4 << 10, 512] {
         while filler.write_all(&vec![b'f'; piece]).and_then(|()| filler.sync_data()).is_ok() {}
     }
@@ -162,13 +162,13 @@ pub fn fill(folder: &Path) -> Outcome {
     drop(std::fs::remove_file(more));
     match took {
         Ok(()) => {
-            Err(Failure::new(format!("{} has room although it was filled", folder.display())))
+            Err(Failure::new(format!("{} has space although it was filled", folder.display())))
         }
         Err(_) => Ok(()),
     }
 }
 
-/// Makes room again.
+/// Makes space again.
 ///
 /// # Errors
 /// When the system refuses.

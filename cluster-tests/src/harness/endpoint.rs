@@ -1,4 +1,4 @@
-//! The doors of nodes that come and go, and what is known of a write that was sent through one.
+//! The endpoints of nodes that come and go, and what is known of a write that was sent through one.
 //!
 //! Owns: where a node is reached, the effect of one write, times and their figures. Does not own: what is
 //! written. Invariant: a write counts as done only if its reply arrived, and as refused only if the reply promises that it
@@ -22,7 +22,7 @@ const CONNECT_DEADLINE: Duration = Duration::from_secs(2);
 
 /// Where one start of a node is reached.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Door {
+pub struct Endpoint {
     /// Its place, which a later start of it shares.
     pub slot: usize,
     /// The node's id.
@@ -35,7 +35,7 @@ pub struct Door {
     pub password: Option<String>,
 }
 
-impl Door {
+impl Endpoint {
     /// Connects a client.
     ///
     /// # Errors
@@ -56,10 +56,15 @@ impl Door {
     }
 }
 
-/// Draws one of `doors`, not that of `slot` if there is another.
-pub fn another(doors: &[Door], slot: Option<usize>, chance: &mut Chance) -> Option<Door> {
-    let others: Vec<&Door> = doors.iter().filter(|door| Some(door.slot) != slot).collect();
-    chance.pick(&others).or_else(|| doors.first()).cloned()
+/// Draws one of `endpoints`, not that of `slot` if there is another.
+pub fn another(
+    endpoints: &[Endpoint],
+    slot: Option<usize>,
+    chance: &mut Chance,
+) -> Option<Endpoint> {
+    let others: Vec<&Endpoint> =
+        endpoints.iter().filter(|endpoint| Some(endpoint.slot) != slot).collect();
+    chance.pick(&others).or_else(|| endpoints.first()).cloned()
 }
 
 /// What is known of a write.
@@ -179,15 +184,21 @@ mod tests {
     }
 
     #[test]
-    fn another_door_is_taken_while_there_is_one() {
-        let door = |slot| {
+    fn another_endpoint_is_taken_while_there_is_one() {
+        let endpoint = |slot| {
             let address = SocketAddr::from(([127, 0, 0, 1], 1));
-            Door { slot, id: String::new(), resp: address, http: address, password: None }
+            Endpoint { slot, id: String::new(), resp: address, http: address, password: None }
         };
         let mut chance = Chance::new(Some(1));
-        let doors = [door(1), door(2)];
-        assert_eq!(another(&doors, Some(1), &mut chance).map(|door| door.slot), Some(2));
-        assert_eq!(another(&doors[..1], Some(1), &mut chance).map(|door| door.slot), Some(1));
+        let endpoints = [endpoint(1), endpoint(2)];
+        assert_eq!(
+            another(&endpoints, Some(1), &mut chance).map(|endpoint| endpoint.slot),
+            Some(2)
+        );
+        assert_eq!(
+            another(&endpoints[..1], Some(1), &mut chance).map(|endpoint| endpoint.slot),
+            Some(1)
+        );
         assert_eq!(another(&[], None, &mut chance), None);
     }
 }

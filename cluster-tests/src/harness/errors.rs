@@ -10,7 +10,7 @@
 //! | `CLUSTERDOWN this node has stopped` | none | said only to requests that had not been taken; the others get `UNKNOWN` |
 //! | `UNKNOWN …` | unknown | the deadline passed, or the session ended, while the request was under way |
 //! | `EXECABORT …` | none | the transaction was thrown away before it was submitted |
-//! | `NOAUTH …` | none | refused at the door |
+//! | `NOAUTH …` | none | refused before it was looked at |
 //! | anything else | unknown | a word that no workload provokes: the harness or the server is wrong |
 
 /// What is known of the effect of a request that was answered by an error.

@@ -7,7 +7,7 @@ use std::fmt;
 use std::time::Duration;
 
 use crate::harness::client::{Arrival, Client, REPLY_DEADLINE, encode};
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
 
@@ -95,12 +95,12 @@ pub async fn hear(client: &mut Client, patience: Duration) -> Outcome<Heard> {
     })
 }
 
-/// Connects through `door` and chooses RESP3, in which losses are told.
+/// Connects through `endpoint` and chooses RESP3, in which losses are told.
 ///
 /// # Errors
 /// When the node does not let it in, or does not speak RESP3.
-pub async fn open(door: &Door) -> Outcome<Client> {
-    let mut client = door.open().await?;
+pub async fn open(endpoint: &Endpoint) -> Outcome<Client> {
+    let mut client = endpoint.open().await?;
     let reply = client.ask("HELLO 3").await?;
     if let Some(text) = reply.error_text() {
         return Err(Failure::new(text));

@@ -1,11 +1,11 @@
-//! What nodes count about the lanes between them, as `/metrics` tells it.
+//! What nodes count about the peer streams between them, as `/metrics` tells it.
 //!
 //! Owns: reading the counters and the difference of two readings. Does not own: what they must be. Invariant: a counter that a
 //! node does not tell is unknown, and never zero.
 
 use std::collections::BTreeMap;
 
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::http_get;
 
@@ -18,16 +18,16 @@ pub struct Counters {
 }
 
 impl Counters {
-    /// Asks all `doors`.
+    /// Asks all `endpoints`.
     ///
     /// # Errors
     /// When one does not answer.
-    pub async fn read(doors: &[Door]) -> Outcome<Self> {
+    pub async fn read(endpoints: &[Endpoint]) -> Outcome<Self> {
         let mut counters = Self::default();
-        for door in doors {
-            let (code, body) = http_get(door.http, "/metrics").await?;
+        for endpoint in endpoints {
+            let (code, body) = http_get(endpoint.http, "/metrics").await?;
             if code != 200 {
-                return Err(Failure::new(format!("/metrics of n{} answers {code}", door.slot)));
+                return Err(Failure::new(format!("/metrics of n{} answers {code}", endpoint.slot)));
             }
             counters.take(&body);
         }

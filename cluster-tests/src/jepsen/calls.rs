@@ -8,7 +8,7 @@ use super::wire::{Words, words};
 use crate::check::history::{Answer, Call};
 use crate::harness::reply::Reply;
 
-/// The words of a call that is one request; nothing for a CAS, which is several on the Redis door, and for what subscribers do.
+/// The words of a call that is one request; nothing for a CAS, which is several on the Redis port, and for what subscribers do.
 pub(super) fn request(key: &str, call: &Call) -> Option<Words> {
     let number = |value: &u64| value.to_string();
     Some(match call {

@@ -15,7 +15,7 @@ use super::team::{Team, judge, perform};
 use super::wire::Wire;
 use super::workload::Workload;
 use crate::check::history::{Call, Outcome as Known};
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::wait_for;
 
@@ -33,13 +33,13 @@ const HEARD_AGAIN: Duration = Duration::from_secs(1);
 ///
 /// # Errors
 /// When one read is not answered.
-pub(super) async fn read_all(book: &Arc<Book>, doors: &[Door]) -> Outcome {
+pub(super) async fn read_all(book: &Arc<Book>, endpoints: &[Endpoint]) -> Outcome {
     let keys: Vec<String> = book.live_keys().into_iter().collect();
     let share = keys.len().div_ceil(CONNECTIONS).max(1);
     let mut readers = JoinSet::new();
-    for door in doors {
+    for endpoint in endpoints {
         for part in keys.chunks(share) {
-            readers.spawn(read(Arc::clone(book), door.clone(), part.to_vec()));
+            readers.spawn(read(Arc::clone(book), endpoint.clone(), part.to_vec()));
         }
     }
     all(readers).await
@@ -52,8 +52,8 @@ async fn all(mut tasks: JoinSet<Outcome>) -> Outcome {
     Ok(())
 }
 
-async fn read(book: Arc<Book>, door: Door, keys: Vec<String>) -> Outcome {
-    let mut wire = wait_for("a connection", PATIENCE, || Wire::open(&door)).await?;
+async fn read(book: Arc<Book>, endpoint: Endpoint, keys: Vec<String>) -> Outcome {
+    let mut wire = wait_for("a connection", PATIENCE, || Wire::open(&endpoint)).await?;
     let client = book.client();
     for key in keys {
         let workload = Workload::of(&key);
@@ -91,11 +91,15 @@ async fn one(
 ///
 /// # Errors
 /// When one does not hear one.
-pub(super) async fn publish_all(book: &Arc<Book>, doors: &[Door], teams: &[Arc<Team>]) -> Outcome {
+pub(super) async fn publish_all(
+    book: &Arc<Book>,
+    endpoints: &[Endpoint],
+    teams: &[Arc<Team>],
+) -> Outcome {
     let channels: Vec<String> =
         teams.iter().flat_map(|team| team.keys().borrow().clone()).collect();
     let nodes: BTreeSet<u8> =
-        doors.iter().filter_map(|door| u8::try_from(door.slot).ok()).collect();
+        endpoints.iter().filter_map(|endpoint| u8::try_from(endpoint.slot).ok()).collect();
     wait_for("a subscriber at every node", HEARD_DEADLINE, || async {
         let lacks = |channel: &&String| book.subscribed(channel) != nodes;
         let lacking = channels.iter().find(lacks);
@@ -106,8 +110,13 @@ pub(super) async fn publish_all(book: &Arc<Book>, doors: &[Door], teams: &[Arc<T
     })
     .await?;
     let mut publishers = JoinSet::new();
-    for door in doors {
-        publishers.spawn(publish(Arc::clone(book), door.clone(), channels.clone(), nodes.clone()));
+    for endpoint in endpoints {
+        publishers.spawn(publish(
+            Arc::clone(book),
+            endpoint.clone(),
+            channels.clone(),
+            nodes.clone(),
+        ));
     }
     all(publishers).await?;
     teams.iter().for_each(|team| team.close());
@@ -120,11 +129,11 @@ pub(super) async fn publish_all(book: &Arc<Book>, doors: &[Door], teams: &[Arc<T
 
 async fn publish(
     book: Arc<Book>,
-    door: Door,
+    endpoint: Endpoint,
     channels: Vec<String>,
     nodes: BTreeSet<u8>,
 ) -> Outcome {
-    let mut wire = wait_for("a connection", PATIENCE, || Wire::open(&door)).await?;
+    let mut wire = wait_for("a connection", PATIENCE, || Wire::open(&endpoint)).await?;
     let client = book.client();
     for channel in &channels {
         let deadline = Instant::now() + HEARD_DEADLINE;
@@ -134,7 +143,7 @@ async fn publish(
             one(&book, &mut wire, Workload::PubSub, client, channel, call).await?;
             let heard = wait_for("a last message", HEARD_AGAIN, || async {
                 let heard = book.heard(channel, client, number);
-                let text = format!("{channel} through n{}: heard at {heard:?} only", door.slot);
+                let text = format!("{channel} through n{}: heard at {heard:?} only", endpoint.slot);
                 if heard.is_superset(&nodes) { Ok(()) } else { Err(Failure::new(text)) }
             })
             .await;

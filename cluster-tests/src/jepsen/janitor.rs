@@ -18,7 +18,7 @@ use super::wire::{Told, Wire, words};
 use super::workload::Workload;
 use crate::check::history::Outcome as Known;
 use crate::harness::chance::Chance;
-use crate::harness::endpoint::{Door, another};
+use crate::harness::endpoint::{Endpoint, another};
 
 /// How long a key rests before its last read: longer than any client waits, and long enough to see another fault or two.
 const REST: (Duration, Duration) = (Duration::from_secs(15), Duration::from_secs(30));
@@ -59,7 +59,7 @@ impl Bench {
 pub(super) async fn work(
     bench: Bench,
     mut retired: mpsc::Receiver<Retired>,
-    doors: watch::Receiver<Vec<Door>>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
     mut chance: Chance,
     stop: Arc<AtomicBool>,
 ) {
@@ -70,7 +70,7 @@ pub(super) async fn work(
                 Some(key) => {
                     let rest = chance.between(REST.0, REST.1);
                     let own = chance.branch();
-                    let one = one(bench.clone(), key, rest, doors.clone(), own, Arc::clone(&stop));
+                    let one = one(bench.clone(), key, rest, endpoints.clone(), own, Arc::clone(&stop));
                     tasks.spawn(one);
                 }
                 None => break,
@@ -90,7 +90,7 @@ async fn one(
     bench: Bench,
     retired: Retired,
     rest: Duration,
-    doors: watch::Receiver<Vec<Door>>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
     mut chance: Chance,
     stop: Arc<AtomicBool>,
 ) {
@@ -114,12 +114,12 @@ async fn one(
     let deadline = Instant::now() + TRIES;
     let mut wire = None;
     while Instant::now() < deadline && !stop.load(Ordering::Relaxed) {
-        let doors = doors.borrow().clone();
-        let Some(door) = another(&doors, None, &mut chance) else {
+        let endpoints = endpoints.borrow().clone();
+        let Some(endpoint) = another(&endpoints, None, &mut chance) else {
             sleep(Duration::from_millis(100)).await;
             continue;
         };
-        match Wire::open(&door).await {
+        match Wire::open(&endpoint).await {
             Ok(mut opened) => {
                 if last_read(&bench.book, &mut opened, workload, &key).await {
                     wire = Some(opened);

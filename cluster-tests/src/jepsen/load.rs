@@ -15,7 +15,7 @@ use super::subscribers;
 use super::team::Team;
 use super::workload::Workload;
 use crate::harness::chance::Chance;
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 
 /// How many clients a team has, so at most so many use a key at a time.
@@ -50,7 +50,7 @@ impl Load {
     pub(super) fn start(
         wanted: &Wanted<'_>,
         bench: &Bench,
-        doors: &watch::Receiver<Vec<Door>>,
+        endpoints: &watch::Receiver<Vec<Endpoint>>,
         chance: &mut Chance,
     ) -> Self {
         let (stop, stop_listening) = (Arc::default(), Arc::default());
@@ -58,7 +58,7 @@ impl Load {
         let janitor = janitor::work(
             bench.clone(),
             retired,
-            doors.clone(),
+            endpoints.clone(),
             chance.branch(),
             Arc::clone(&stop),
         );
@@ -81,16 +81,28 @@ impl Load {
                     let home = load.clients.len() % wanted.slots.len().max(1);
                     let home = wanted.slots.get(home).copied().unwrap_or(1);
                     let own = chance.branch();
-                    load.clients.push(team.client(home, doors.clone(), interval, &load.stop, own));
+                    load.clients.push(team.client(
+                        home,
+                        endpoints.clone(),
+                        interval,
+                        &load.stop,
+                        own,
+                    ));
                 }
                 load.teams.push((*workload, team));
             }
         }
         let channels: Vec<_> = load.teams(Workload::PubSub).map(|team| team.keys()).collect();
         for slot in wanted.slots.iter().filter(|_| !channels.is_empty()) {
-            let (doors, channels) = (doors.clone(), channels.clone());
+            let (endpoints, channels) = (endpoints.clone(), channels.clone());
             let stop = &load.stop_listening;
-            load.subscribers.push(subscribers::start(*slot, &bench.book, doors, channels, stop));
+            load.subscribers.push(subscribers::start(
+                *slot,
+                &bench.book,
+                endpoints,
+                channels,
+                stop,
+            ));
         }
         load
     }

@@ -4,7 +4,7 @@
 //! (`check`). Invariant: a fault that did not happen never counts as passed, and what this machine cannot do is named.
 //!
 //! ```text
-//! run ── load ── team ── wire ──── the nodes' Redis doors, or the program with a node inside (embedded)
+//! run ── load ── team ── wire ──── the nodes' Redis ports, or the program with a node inside (embedded)
 //!  │      │        │
 //!  │      │        └─ book ── history file; the lines of keys that are not judged yet
 //!  │      ├─ subscribers ─┘

@@ -149,13 +149,13 @@ impl Run<'_> {
     async fn all(&mut self) -> Duration {
         let stop = Arc::new(AtomicBool::new(false));
         let book = Arc::clone(&self.bench.book);
-        let (doors, diary) = (self.field.group.doors(), self.field.group.diary());
+        let (endpoints, diary) = (self.field.group.endpoints(), self.field.group.diary());
         let fault = scene::Fault::default();
-        let watching = scene::watch(&book, doors.clone(), diary, fault.clone(), &stop);
+        let watching = scene::watch(&book, endpoints.clone(), diary, fault.clone(), &stop);
         let Setup { workloads, rate, .. } = self.setup;
         let sampling = samples::start(&book, &self.field.group, &self.field.slots, &stop);
         let wanted = Wanted { workloads, rate: *rate, slots: &self.field.slots.clone() };
-        let mut load = Load::start(&wanted, &self.bench, &doors, &mut self.chance);
+        let mut load = Load::start(&wanted, &self.bench, &endpoints, &mut self.chance);
         let begun = Instant::now();
         if let Err(failure) = self.trouble(begun + self.setup.time, &fault).await {
             self.reasons.push(format!("the nemesis: {failure}"));
@@ -236,10 +236,10 @@ impl Run<'_> {
 
     async fn last_phase(&mut self, load: &Load) -> Outcome {
         self.field.group.settle(self.setup.nodes.min(5), SETTLE_DEADLINE).await?;
-        let doors = self.field.group.open();
-        finals::read_all(&self.bench.book, &doors).await?;
+        let endpoints = self.field.group.open();
+        finals::read_all(&self.bench.book, &endpoints).await?;
         let teams: Vec<_> = load.teams(Workload::PubSub).cloned().collect();
-        finals::publish_all(&self.bench.book, &doors, &teams).await
+        finals::publish_all(&self.bench.book, &endpoints, &teams).await
     }
 
     fn conclude(mut self, folder: &Path, elapsed: Duration) -> Outcome<Report> {

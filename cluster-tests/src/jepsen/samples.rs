@@ -18,7 +18,7 @@ use tokio::time::{Instant, sleep};
 
 use super::book::Book;
 use crate::check::history::{Line, Nanos};
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::process::{Diary, Group};
 use crate::harness::sampler::{Subject, sample};
 
@@ -56,7 +56,7 @@ pub(super) fn start(
     stop: &Arc<AtomicBool>,
 ) -> JoinHandle<Samples> {
     let (book, stop) = (Arc::clone(book), Arc::clone(stop));
-    let (diary, doors) = (group.diary(), group.doors());
+    let (diary, endpoints) = (group.diary(), group.endpoints());
     let folders: BTreeMap<usize, PathBuf> = slots
         .iter()
         .filter(|_| group.is_durable())
@@ -65,7 +65,7 @@ pub(super) fn start(
     tokio::spawn(async move {
         let mut samples = Samples::new();
         while !stop.load(Ordering::Relaxed) {
-            for subject in subjects(&diary, &doors, &folders) {
+            for subject in subjects(&diary, &endpoints, &folders) {
                 // One that has just ended has nothing to tell.
                 if let Ok(line) = sample(&subject, book.now()).await {
                     book.recorder.record(line.clone());
@@ -83,16 +83,16 @@ pub(super) fn start(
 
 fn subjects(
     diary: &Diary,
-    doors: &watch::Receiver<Vec<Door>>,
+    endpoints: &watch::Receiver<Vec<Endpoint>>,
     folders: &BTreeMap<usize, PathBuf>,
 ) -> Vec<Subject> {
-    let doors = doors.borrow();
+    let endpoints = endpoints.borrow();
     let one = |(slot, pid): (usize, u32)| {
-        let door = doors.iter().find(|door| door.slot == slot)?;
+        let endpoint = endpoints.iter().find(|endpoint| endpoint.slot == slot)?;
         Some(Subject {
             node: u8::try_from(slot).ok()?,
             pid,
-            http: Some(door.http),
+            http: Some(endpoint.http),
             data: folders.get(&slot).cloned(),
         })
     };

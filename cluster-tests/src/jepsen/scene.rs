@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep};
 
 use super::book::Book;
 use crate::check::history::Line;
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::process::{Diary, look};
 
 /// How often the nodes are asked who leads.
@@ -38,16 +38,16 @@ impl Fault {
 /// Looks until `stop`, and takes down what was done to processes until the end.
 pub(super) fn watch(
     book: &Arc<Book>,
-    doors: watch::Receiver<Vec<Door>>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
     diary: Diary,
     fault: Fault,
     stop: &Arc<AtomicBool>,
 ) -> JoinHandle<()> {
     let (book, stop) = (Arc::clone(book), Arc::clone(stop));
-    let taking = (Arc::clone(&book), Arc::clone(&stop), doors.clone());
+    let taking = (Arc::clone(&book), Arc::clone(&stop), endpoints.clone());
     tokio::spawn(async move {
         let seen = Arc::new(Mutex::new((None, 0)));
-        let eyes = leaders(&book, &doors, &seen, &stop);
+        let eyes = leaders(&book, &endpoints, &seen, &stop);
         let hand = processes(&taking.0, &diary, &taking.2, &taking.1);
         tokio::join!(eyes, hand, progress(&book, &fault, &seen, &stop));
     })
@@ -57,12 +57,12 @@ type Leader = Arc<Mutex<(Option<u8>, u64)>>;
 
 async fn leaders(
     book: &Book,
-    doors: &watch::Receiver<Vec<Door>>,
+    endpoints: &watch::Receiver<Vec<Endpoint>>,
     seen: &Leader,
     stop: &AtomicBool,
 ) {
     while !stop.load(Ordering::Relaxed) {
-        let open = doors.borrow().clone();
+        let open = endpoints.borrow().clone();
         let view = look(&open).await;
         let leader = view.leader().map(|leader| (u8::try_from(leader.slot).ok(), leader.term));
         let (node, term) = leader.unwrap_or((None, 0));
@@ -88,13 +88,13 @@ pub(super) fn take_notes(book: &Book, diary: &Diary) {
 async fn processes(
     book: &Book,
     diary: &Diary,
-    doors: &watch::Receiver<Vec<Door>>,
+    endpoints: &watch::Receiver<Vec<Endpoint>>,
     stop: &AtomicBool,
 ) {
     while !stop.load(Ordering::Relaxed) {
         take_notes(book, diary);
-        for door in doors.borrow().iter() {
-            book.name(&door.id, u8::try_from(door.slot).unwrap_or(u8::MAX));
+        for endpoint in endpoints.borrow().iter() {
+            book.name(&endpoint.id, u8::try_from(endpoint.slot).unwrap_or(u8::MAX));
         }
         sleep(Duration::from_millis(50)).await;
     }

@@ -16,7 +16,7 @@ use super::book::Book;
 use super::wire::{Told, Wire, words};
 use crate::check::history::{Line, LossCause, Nanos};
 use crate::harness::client::Arrival;
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::reply::Reply;
 
 /// How often a subscriber looks whether other channels are in use.
@@ -28,16 +28,17 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(super) fn start(
     slot: usize,
     book: &Arc<Book>,
-    doors: watch::Receiver<Vec<Door>>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
     wanted: Vec<watch::Receiver<Vec<String>>>,
     stop: &Arc<AtomicBool>,
 ) -> JoinHandle<()> {
     let (book, stop) = (Arc::clone(book), Arc::clone(stop));
     tokio::spawn(async move {
         while !stop.load(Ordering::Relaxed) {
-            let door = doors.borrow().iter().find(|door| door.slot == slot).cloned();
-            let opened = match &door {
-                Some(door) => Wire::open(door).await.ok(),
+            let endpoint =
+                endpoints.borrow().iter().find(|endpoint| endpoint.slot == slot).cloned();
+            let opened = match &endpoint {
+                Some(endpoint) => Wire::open(endpoint).await.ok(),
                 None => None,
             };
             if let Some(wire) = opened {

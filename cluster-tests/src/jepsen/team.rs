@@ -18,7 +18,7 @@ use super::wire::{Told, Wire, words};
 use super::workload::Workload;
 use crate::check::history::{Answer, Call, Outcome as Known};
 use crate::harness::chance::Chance;
-use crate::harness::endpoint::{Door, another};
+use crate::harness::endpoint::{Endpoint, another};
 use crate::harness::reply::Reply;
 
 /// How many keys of a workload are in use at a time.
@@ -105,7 +105,7 @@ impl Team {
     pub(super) fn client(
         self: &Arc<Self>,
         home: usize,
-        doors: watch::Receiver<Vec<Door>>,
+        endpoints: watch::Receiver<Vec<Endpoint>>,
         interval: Duration,
         stop: &Arc<AtomicBool>,
         mut chance: Chance,
@@ -117,7 +117,7 @@ impl Team {
             home,
             away_until: Instant::now(),
             avoid: None,
-            doors,
+            endpoints,
             chance,
             wire: None,
         };
@@ -192,7 +192,7 @@ struct Member {
     away_until: Instant,
     /// The node at which it had an error.
     avoid: Option<usize>,
-    doors: watch::Receiver<Vec<Door>>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
     chance: Chance,
     wire: Option<Wire>,
 }
@@ -223,12 +223,12 @@ impl Member {
     }
 
     async fn connect(&mut self) {
-        let doors = self.doors.borrow().clone();
+        let endpoints = self.endpoints.borrow().clone();
         let is_away = Instant::now() < self.away_until;
-        let own = doors.iter().find(|door| door.slot == self.home && !is_away).cloned();
-        let door = own.or_else(|| another(&doors, self.avoid, &mut self.chance));
-        let opened = match &door {
-            Some(door) => Wire::open(door).await,
+        let own = endpoints.iter().find(|endpoint| endpoint.slot == self.home && !is_away).cloned();
+        let endpoint = own.or_else(|| another(&endpoints, self.avoid, &mut self.chance));
+        let opened = match &endpoint {
+            Some(endpoint) => Wire::open(endpoint).await,
             None => Err(crate::harness::failure::Failure::new("no node")),
         };
         match opened {
@@ -238,13 +238,13 @@ impl Member {
                 if self.team.workload == Workload::Bound {
                     let bind = words(&["QUORATE.BIND", "ON", "NODE"]);
                     if !matches!(wire.ask(bind, self.patience).await, Told::Reply(_)) {
-                        return self.go_away(door.map(|door| door.slot));
+                        return self.go_away(endpoint.map(|endpoint| endpoint.slot));
                     }
                 }
                 self.wire = Some(wire);
             }
             Err(_) => {
-                self.go_away(door.map(|door| door.slot));
+                self.go_away(endpoint.map(|endpoint| endpoint.slot));
                 sleep(Duration::from_millis(20)).await;
             }
         }

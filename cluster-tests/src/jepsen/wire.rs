@@ -1,4 +1,4 @@
-//! One client's connection to a node, through the Redis door or to the program with a node inside.
+//! One client's connection to a node, through the Redis port or to the program with a node inside.
 //!
 //! Owns: the handshake (RESP3, password), one request after the other, and what came of it. Does not own: what is asked. Invariant: a
 //! connection on which a request stayed without its reply is never used again.
@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use crate::embedded;
 use crate::harness::client::{Arrival, Client, encode};
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::errors::{self, Effect};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::reply::Reply;
@@ -48,13 +48,13 @@ impl Wire {
     ///
     /// # Errors
     /// When the node does not let it in in time.
-    pub(super) async fn open(door: &Door) -> Outcome<Self> {
-        let late = |_| Failure::new(format!("n{} lets nobody in", door.slot));
+    pub(super) async fn open(endpoint: &Endpoint) -> Outcome<Self> {
+        let late = |_| Failure::new(format!("n{} lets nobody in", endpoint.slot));
         let client =
-            timeout(CONNECT_DEADLINE, Client::connect(door.resp)).await.map_err(late)??;
-        let mut wire = Self { client, slot: door.slot, is_embedded: false };
+            timeout(CONNECT_DEADLINE, Client::connect(endpoint.resp)).await.map_err(late)??;
+        let mut wire = Self { client, slot: endpoint.slot, is_embedded: false };
         let mut hello: Vec<&[u8]> = vec![b"HELLO", b"3"];
-        if let Some(password) = &door.password {
+        if let Some(password) = &endpoint.password {
             hello.extend([&b"AUTH"[..], b"default", password.as_bytes()]);
         }
         wire.send(&hello).await?;
@@ -65,7 +65,7 @@ impl Wire {
             }
             Arrival::Reply(Reply::Map(_)) => Ok(wire),
             other @ (Arrival::Reply(_) | Arrival::Closed | Arrival::Nothing) => {
-                Err(Failure::new(format!("n{} greets with {other:?}", door.slot)))
+                Err(Failure::new(format!("n{} greets with {other:?}", endpoint.slot)))
             }
         }
     }

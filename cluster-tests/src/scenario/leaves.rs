@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::endpoint::{Door, Effect, attempt, check_keys, figures, longest_gap};
+use crate::harness::endpoint::{Effect, Endpoint, attempt, check_keys, figures, longest_gap};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{Group, Plan};
 
@@ -103,12 +103,13 @@ async fn leave(
 ) -> Outcome<(Duration, Duration, usize)> {
     let pause = Duration::from_secs_f64(line.load);
     let stop = Arc::new(AtomicBool::new(false));
-    let others: Vec<Door> = group.open().into_iter().filter(|door| door.slot != leader).collect();
+    let others: Vec<Endpoint> =
+        group.open().into_iter().filter(|endpoint| endpoint.slot != leader).collect();
     let mut writers: Vec<JoinHandle<Record>> = Vec::new();
-    for door in &others {
+    for endpoint in &others {
         for number in 0..line.writers {
-            let prefix = format!("l{round}:{}:{number}:", door.slot);
-            writers.push(tokio::spawn(write(door.clone(), prefix, Arc::clone(&stop))));
+            let prefix = format!("l{round}:{}:{number}:", endpoint.slot);
+            writers.push(tokio::spawn(write(endpoint.clone(), prefix, Arc::clone(&stop))));
         }
     }
     sleep(pause).await;
@@ -127,14 +128,15 @@ async fn leave(
     }
     let gaps: Option<Vec<Duration>> = others
         .iter()
-        .map(|door| {
-            let here = records.iter().filter(|record| record.slot == door.slot);
+        .map(|endpoint| {
+            let here = records.iter().filter(|record| record.slot == endpoint.slot);
             longest_gap(&here.flat_map(|record| record.times.clone()).collect::<Vec<_>>(), begun)
         })
         .collect();
     let gap = gaps.and_then(|gaps| gaps.into_iter().max());
     for record in &records {
-        let mut client = group.open().last().ok_or_else(|| Failure::new("no door"))?.open().await?;
+        let mut client =
+            group.open().last().ok_or_else(|| Failure::new("no endpoint"))?.open().await?;
         check_keys(&mut client, &record.prefix, &record.acknowledged).await?;
     }
     let gap = gap.ok_or_else(|| Failure::new("no write was acknowledged around the leave"))?;
@@ -142,11 +144,11 @@ async fn leave(
 }
 
 /// Writes at one node until told to stop. The node stays, so that its connections must, too.
-async fn write(door: Door, prefix: String, stop: Arc<AtomicBool>) -> Record {
+async fn write(endpoint: Endpoint, prefix: String, stop: Arc<AtomicBool>) -> Record {
     let (acknowledged, times, troubles) = Default::default();
-    let mut record = Record { slot: door.slot, prefix, acknowledged, times, troubles };
+    let mut record = Record { slot: endpoint.slot, prefix, acknowledged, times, troubles };
     let mut number = 0_u64;
-    match door.open().await {
+    match endpoint.open().await {
         Err(failure) => record.troubles.push(failure.to_string()),
         Ok(mut client) => {
             while !stop.load(Ordering::Relaxed) && record.troubles.is_empty() {
@@ -158,7 +160,7 @@ async fn write(door: Door, prefix: String, stop: Arc<AtomicBool>) -> Record {
                         record.times.push(Instant::now());
                     }
                     other @ (Effect::Refused(_) | Effect::Unknown(_) | Effect::Cut) => {
-                        record.troubles.push(format!("n{}: SET {key}: {other:?}", door.slot))
+                        record.troubles.push(format!("n{}: SET {key}: {other:?}", endpoint.slot))
                     }
                 }
             }

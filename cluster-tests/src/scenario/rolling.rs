@@ -15,7 +15,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::chance::Chance;
 use crate::harness::client::Client;
-use crate::harness::endpoint::{Door, Effect, another, attempt, check_keys, figures, read_number};
+use crate::harness::endpoint::{
+    Effect, Endpoint, another, attempt, check_keys, figures, read_number,
+};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{Group, Plan};
 use crate::harness::reply::Reply;
@@ -81,7 +83,7 @@ async fn restarts(line: &Line, group: &mut Group) -> Outcome {
     group.settle(voters, SETTLE_DEADLINE).await?;
     let stop = Arc::new(AtomicBool::new(false));
     let writers: Vec<JoinHandle<Record>> = (0..line.writers)
-        .map(|id| tokio::spawn(write(id, group.doors(), chance.branch(), Arc::clone(&stop))))
+        .map(|id| tokio::spawn(write(id, group.endpoints(), chance.branch(), Arc::clone(&stop))))
         .collect();
     sleep(Duration::from_secs(1)).await;
     let restarted = restart_each(line, group, voters).await;
@@ -100,10 +102,10 @@ async fn restarts(line: &Line, group: &mut Group) -> Outcome {
     if let Some(failed) = records.iter().find_map(|record| record.failed.first()) {
         return Err(Failure::new(format!("a write failed: {failed}")));
     }
-    for door in group.open() {
-        check(&door, &records)
+    for endpoint in group.open() {
+        check(&endpoint, &records)
             .await
-            .map_err(|failure| failure.during(format!("n{}", door.slot)))?;
+            .map_err(|failure| failure.during(format!("n{}", endpoint.slot)))?;
     }
     let worst = records.iter().flat_map(|record| record.delays.iter()).max();
     match (line.delay_max.map(Duration::from_millis), worst) {
@@ -154,7 +156,7 @@ impl fmt::Display for Summary<'_> {
 
 /// Where a writer is connected, and how it moves on.
 struct Roamer {
-    doors: watch::Receiver<Vec<Door>>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
     chance: Chance,
     slot: Option<usize>,
     client: Option<Client>,
@@ -165,10 +167,10 @@ impl Roamer {
     async fn client(&mut self) -> Outcome<&mut Client> {
         let deadline = Instant::now() + SEARCH_DEADLINE;
         while self.client.is_none() {
-            let doors = self.doors.borrow().clone();
-            if let Some(door) = another(&doors, self.slot, &mut self.chance) {
-                self.slot = Some(door.slot);
-                self.client = door.open().await.ok();
+            let endpoints = self.endpoints.borrow().clone();
+            if let Some(endpoint) = another(&endpoints, self.slot, &mut self.chance) {
+                self.slot = Some(endpoint.slot);
+                self.client = endpoint.open().await.ok();
             }
             if self.client.is_none() {
                 if Instant::now() > deadline {
@@ -185,12 +187,12 @@ impl Roamer {
 
 async fn write(
     id: usize,
-    doors: watch::Receiver<Vec<Door>>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
     chance: Chance,
     stop: Arc<AtomicBool>,
 ) -> Record {
     let mut record = Record { id, ..Record::default() };
-    let mut roamer = Roamer { doors, chance, slot: None, client: None };
+    let mut roamer = Roamer { endpoints, chance, slot: None, client: None };
     let mut number = 0_u64;
     while !stop.load(Ordering::Relaxed) && record.failed.len() < 3 {
         number += 1;
@@ -256,8 +258,8 @@ async fn write_once(roamer: &mut Roamer, record: &mut Record, number: u64) -> Ou
     }
 }
 
-async fn check(door: &Door, records: &[Record]) -> Outcome {
-    let mut client = door.open().await?;
+async fn check(endpoint: &Endpoint, records: &[Record]) -> Outcome {
+    let mut client = endpoint.open().await?;
     for record in records {
         check_keys(&mut client, &format!("o{}:", record.id), &record.acknowledged).await?;
         let counted =

@@ -1,7 +1,7 @@
 //! What a busy channel costs the nodes on which nobody listens to it.
 //!
 //! Owns: the phases, the bytes between each two nodes in each of them. Does not own: counting bytes, which the kernel does (`network`),
-//! and the nodes (`lanes`). Invariant: before and after pruning the same messages go at the same rate, in one cluster; what
+//! and the nodes (`metrics`). Invariant: before and after pruning the same messages go at the same rate, in one cluster; what
 //! flows when nobody publishes is measured, too, and told.
 
 use std::collections::BTreeMap;
@@ -14,7 +14,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use crate::harness::client::{Client, encode};
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
 use crate::harness::heard::{self, Heard, hear, subscribe};
@@ -74,11 +74,11 @@ async fn phases(line: &Line, group: &mut Group) -> Outcome {
     if let Some(network) = group.network() {
         network.count()?;
     }
-    let door = |slot: usize| {
-        let found = group.open().into_iter().find(|door| door.slot == slot);
+    let endpoint = |slot: usize| {
+        let found = group.open().into_iter().find(|endpoint| endpoint.slot == slot);
         found.ok_or_else(|| Failure::new(format!("n{slot} is not there")))
     };
-    let (publisher, first, late) = (door(SLOTS.0)?, door(SLOTS.1)?, door(SLOTS.2)?);
+    let (publisher, first, late) = (endpoint(SLOTS.0)?, endpoint(SLOTS.1)?, endpoint(SLOTS.2)?);
     let meter = Meter { group, line };
     sleep(REST).await;
     let idle = meter.measure().await?;
@@ -148,7 +148,9 @@ fn settles(
     after: &Reading,
 ) -> Vec<String> {
     let mut wrong = Vec::new();
-    for (name, of) in [("on the wire", Reading::wire as Of), ("on the lane", Reading::lane)] {
+    for (name, of) in
+        [("on the wire", Reading::wire as Of), ("on the peer stream", Reading::stream)]
+    {
         let shares: Vec<(usize, f64)> = slots
             .iter()
             .filter_map(|slot| {
@@ -187,7 +189,7 @@ struct Reading {
     /// From the publisher's node to each other one.
     wire: BTreeMap<usize, f64>,
     /// As the publisher's node counts them.
-    lanes: BTreeMap<usize, f64>,
+    streams: BTreeMap<usize, f64>,
     /// Over all nodes.
     whole: Option<f64>,
 }
@@ -196,7 +198,7 @@ struct Reading {
 struct Stand {
     at: Instant,
     wire: Option<BTreeMap<Cut, u64>>,
-    lanes: BTreeMap<usize, u64>,
+    streams: BTreeMap<usize, u64>,
 }
 
 impl Reading {
@@ -214,9 +216,9 @@ impl Reading {
                 }
             }
         }
-        for (slot, bytes) in &other.lanes {
-            let before = one.lanes.get(slot).copied().unwrap_or_default();
-            reading.lanes.insert(*slot, rate(before, *bytes));
+        for (slot, bytes) in &other.streams {
+            let before = one.streams.get(slot).copied().unwrap_or_default();
+            reading.streams.insert(*slot, rate(before, *bytes));
         }
         reading
     }
@@ -225,8 +227,8 @@ impl Reading {
         self.wire.get(&slot).copied()
     }
 
-    fn lane(&self, slot: usize) -> Option<f64> {
-        self.lanes.get(&slot).copied()
+    fn stream(&self, slot: usize) -> Option<f64> {
+        self.streams.get(&slot).copied()
     }
 
     /// Prints what went to `slots`.
@@ -247,12 +249,12 @@ impl Reading {
             })
         };
         let wire = list(Self::wire).unwrap_or_else(|| "not measured".into());
-        let lane = list(Self::lane).unwrap_or_else(|| "not counted".into());
+        let stream = list(Self::stream).unwrap_or_else(|| "not counted".into());
         let whole = self.whole.map_or_else(String::new, |whole| {
             format!("; between all nodes {:.1} kB/s on the wire", whole / 1e3)
         });
         figures::figure(format!(
-            "traffic: {what}: {wire} on the wire from n1, {lane} on its lanes{whole}"
+            "traffic: {what}: {wire} on the wire from n1, {stream} on its peer streams{whole}"
         ));
     }
 }
@@ -266,14 +268,17 @@ struct Meter<'a> {
 impl Meter<'_> {
     async fn read(&self) -> Outcome<Stand> {
         let wire = self.group.network().map(Network::counted).transpose()?;
-        let doors = self.group.open();
-        let publisher: Vec<Door> =
-            doors.iter().filter(|door| door.slot == SLOTS.0).cloned().collect();
+        let endpoints = self.group.open();
+        let publisher: Vec<Endpoint> =
+            endpoints.iter().filter(|endpoint| endpoint.slot == SLOTS.0).cloned().collect();
         let counters = Counters::read(&publisher).await?;
-        let slot = |id: &str| doors.iter().find(|door| door.id == id).map(|door| door.slot);
-        let lanes = counters.by("quorate_lane_sent_bytes_total", "peer");
-        let lanes = lanes.into_iter().filter_map(|(id, bytes)| Some((slot(&id)?, bytes))).collect();
-        Ok(Stand { at: Instant::now(), wire, lanes })
+        let slot = |id: &str| {
+            endpoints.iter().find(|endpoint| endpoint.id == id).map(|endpoint| endpoint.slot)
+        };
+        let streams = counters.by("quorate_lane_sent_bytes_total", "peer");
+        let streams =
+            streams.into_iter().filter_map(|(id, bytes)| Some((slot(&id)?, bytes))).collect();
+        Ok(Stand { at: Instant::now(), wire, streams })
     }
 
     async fn measure(&self) -> Outcome<Reading> {
@@ -308,8 +313,8 @@ struct Publisher {
 }
 
 impl Publisher {
-    async fn start(door: &Door, line: &Line, channels: Channels) -> Outcome<Self> {
-        let client = heard::open(door).await?;
+    async fn start(endpoint: &Endpoint, line: &Line, channels: Channels) -> Outcome<Self> {
+        let client = heard::open(endpoint).await?;
         let (stop, stopped) = watch::channel(false);
         let sent = Arc::new(AtomicU64::new(0));
         let (size, counted) = (line.size, Arc::clone(&sent));
@@ -376,8 +381,8 @@ struct Listener {
 
 impl Listener {
     /// Subscribes, and returns when that is confirmed.
-    async fn start(door: &Door, sent: &Arc<AtomicU64>) -> Outcome<Self> {
-        let mut client = heard::open(door).await?;
+    async fn start(endpoint: &Endpoint, sent: &Arc<AtomicU64>) -> Outcome<Self> {
+        let mut client = heard::open(endpoint).await?;
         let mut early = Vec::new();
         let name = Channels::One.name(0);
         subscribe(&mut client, name.as_bytes(), |heard| early.push(heard)).await?;

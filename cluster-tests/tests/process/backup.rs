@@ -1,7 +1,7 @@
 //! Backups of a running cluster, and clusters that begin with one.
 //!
 //! Owns: what is in a backup and what is not, and how a file that is none is refused. Does not own: the layout of the file;
-//! the storage has that. Invariant: what stands in the restored cluster was written through a door of the first one.
+//! the storage has that. Invariant: what stands in the restored cluster was written through a port of the first one.
 
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -18,8 +18,12 @@ fn bulk(text: &str) -> Reply {
 
 fn back_up(cluster: &Cluster, node: &Node) -> Outcome<Output> {
     let file = cluster.folder.path().join("backup");
-    let door = format!("http://{}", node.http);
-    Ok(Command::new(&cluster.program).arg("backup").arg(file).args(["--http", &door]).output()?)
+    let endpoint = format!("http://{}", node.http);
+    Ok(Command::new(&cluster.program)
+        .arg("backup")
+        .arg(file)
+        .args(["--http", &endpoint])
+        .output()?)
 }
 
 async fn fill(node: &Node) -> Outcome {
@@ -105,13 +109,13 @@ async fn a_file_that_is_no_whole_backup_is_refused() -> Outcome {
     assert_eq!(code, Some(2), "{text}");
     assert!(text.contains("node.seeds"), "{text}");
     // Nobody answers there: no file, and none of the old one's name is touched.
-    let door = cluster.nodes[0].http;
+    let endpoint = cluster.nodes[0].http;
     cluster.nodes.clear();
     let path = cluster.folder.path().join("other");
     let output = Command::new(&cluster.program)
         .arg("backup")
         .arg(&path)
-        .args(["--http", &format!("http://{door}")])
+        .args(["--http", &format!("http://{endpoint}")])
         .output()?;
     assert_eq!(output.status.code(), Some(1));
     assert!(!path.exists() && !path.with_extension("part").exists());

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use cluster_tests::harness::chance::Chance;
-use cluster_tests::harness::endpoint::{Door, Effect, another, attempt, read_number};
+use cluster_tests::harness::endpoint::{Effect, Endpoint, another, attempt, read_number};
 use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::{Group, Plan};
 use tokio::time::{Instant, sleep};
@@ -48,11 +48,11 @@ impl Work {
     }
 }
 
-async fn client(number: usize, doors: Vec<Door>, work: Arc<Work>) -> Outcome<Sum> {
+async fn client(number: usize, endpoints: Vec<Endpoint>, work: Arc<Work>) -> Outcome<Sum> {
     let (mut sum, mut chance) = (Sum::default(), Chance::new(Some(number as u64)));
-    let mut door = doors.get(number % doors.len()).cloned();
+    let mut endpoint = endpoints.get(number % endpoints.len()).cloned();
     let name = number.to_string();
-    while let Some(here) = door.take() {
+    while let Some(here) = endpoint.take() {
         if let Ok(mut client) = here.open().await {
             while !work.is_over.load(Ordering::Relaxed) {
                 let words = [&b"EVAL"[..], COUNT.as_bytes(), b"1", b"sum", name.as_bytes()];
@@ -72,7 +72,7 @@ async fn client(number: usize, doors: Vec<Door>, work: Arc<Work>) -> Outcome<Sum
             }
         }
         if !work.is_over.load(Ordering::Relaxed) {
-            door = another(&doors, Some(here.slot), &mut chance);
+            endpoint = another(&endpoints, Some(here.slot), &mut chance);
         }
     }
     Ok(sum)
@@ -90,19 +90,20 @@ async fn scripts_of_many_clients_take_effect_once_though_the_leader_is_killed() 
     group.kill(leader).await?;
     work.goes_on(500).await;
     work.is_over.store(true, Ordering::Relaxed);
-    let door = group.open().first().cloned().ok_or_else(|| Failure::new("no node is left"))?;
+    let endpoint = group.open().first().cloned().ok_or_else(|| Failure::new("no node is left"))?;
     let (mut total, mut answered) = (0, 0);
     for (number, client) in clients.into_iter().enumerate() {
         let Sum { done, unknown } =
             client.await.map_err(|error| Failure::new(error.to_string()))??;
         let name = number.to_string();
         let counted =
-            read_number(&mut door.open().await?, &[b"HGET", b"clients", name.as_bytes()]).await?;
+            read_number(&mut endpoint.open().await?, &[b"HGET", b"clients", name.as_bytes()])
+                .await?;
         let told = format!("client {number}: {counted}, answered {done}, unknown {unknown}");
         assert!((done..=done + unknown).contains(&counted), "{told}");
         (total, answered) = (total + counted, answered + done);
     }
-    let sum = read_number(&mut door.open().await?, &[b"GET", b"sum"]).await?;
+    let sum = read_number(&mut endpoint.open().await?, &[b"GET", b"sum"]).await?;
     assert_eq!(sum, 10 * total, "each script has ten calls");
     assert!(answered > 100, "{answered} scripts were answered");
     Ok(())
@@ -115,10 +116,10 @@ async fn a_script_that_does_not_end_keeps_nobody_from_reading_and_others_from_wr
     let config = "[scripts]\ntime_max = \"1s\"\n".to_owned();
     let mut group = Group::new(Plan { config, ..Plan::default() })?;
     group.start(&[1, 2, 3]).await?;
-    let doors = group.open();
+    let endpoints = group.open();
     let mut clients = Vec::new();
-    for door in &doors {
-        clients.push(door.open().await?);
+    for endpoint in &endpoints {
+        clients.push(endpoint.open().await?);
     }
     let [endless, writer, reader] = &mut clients[..] else { panic!("three nodes") };
     assert!(matches!(attempt(writer, &[b"SET", b"k", b"0"]).await, Effect::Done(_)));

@@ -1,4 +1,4 @@
-//! Programs that embed a node, each with listeners of its own and one with the publisher: no client and no door.
+//! Programs that embed a node, each with listeners of its own and one with the publisher: no client and no port.
 //!
 //! Owns: the processes, what they are told over a connection of their own, the pace among them. Does not own: figures.
 //! Invariant: as with clients, the publisher is never more than the window ahead of the slowest listener of all processes; they

@@ -78,7 +78,7 @@ impl fmt::Display for Mode {
 /// What is measured.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub enum Name {
-    /// Three nodes, clients at their RESP doors
+    /// Three nodes, clients at their Redis ports
     Quorate,
     /// Three programs with a node inside, listeners and publisher in them
     Embedded,

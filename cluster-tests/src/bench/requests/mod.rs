@@ -102,7 +102,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let process = peer::start("peer", cluster.folder.path(), &seeds, address)?;
     obeys(&node, "peer", &process).await?;
     let mut ways = BTreeMap::from([("native", Way::Native(node.clone()))]);
-    let others = [("door", cluster.resp().first().copied()), ("redis", address)];
+    let others = [("port", cluster.resp().first().copied()), ("redis", address)];
     for (place, address) in others {
         if let Some(address) = address {
             let asker = Arc::new(Asker::connect(address).await?);
@@ -146,7 +146,7 @@ async fn times(line: &Line, node: &Node, ways: &BTreeMap<&'static str, Way>) -> 
         let reference = of("redis");
         for (place, name) in [
             ("native", "node.request"),
-            ("door", "subscribe/publish at our RESP doors"),
+            ("port", "subscribe/publish at our Redis ports"),
             ("redis", "subscribe/publish at redis-server"),
         ] {
             let Some(Spread { median, late }) = of(place) else { continue };

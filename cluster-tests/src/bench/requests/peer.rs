@@ -1,6 +1,6 @@
 //! The program whose process has the responders.
 //!
-//! Owns: its node with a RESP door, its connections to the servers compared with, and the orders it takes, which are requests
+//! Owns: its node with a Redis port, its connections to the servers compared with, and the orders it takes, which are requests
 //! as well. Does not own: measures. Invariant: what was ordered is in effect when the order is replied to.
 #![expect(clippy::print_stdout, reason = "the lines tell the one that started this program")]
 
@@ -69,10 +69,10 @@ pub(super) fn orders(name: &str) -> String {
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let node = embedded(&line.seed, &line.secret_file).await?;
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let door = resp::Config { listen, ..resp::Config::default() };
-    let door = resp::Server::bind(node.clone(), door).await;
-    let door = door.map_err(|error| Failure::new(error.to_string()))?;
-    let mut pairs = BTreeMap::from([("door", Echo::connect(door.address()).await?)]);
+    let endpoint = resp::Config { listen, ..resp::Config::default() };
+    let endpoint = resp::Server::bind(node.clone(), endpoint).await;
+    let endpoint = endpoint.map_err(|error| Failure::new(error.to_string()))?;
+    let mut pairs = BTreeMap::from([("port", Echo::connect(endpoint.address()).await?)]);
     if let Some(address) = line.redis {
         pairs.insert("redis", Echo::connect(address).await?);
     }

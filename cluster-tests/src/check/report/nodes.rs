@@ -12,8 +12,8 @@ use crate::check::history::Happening;
 type Span = (f64, f64);
 
 /// Draws one row for each node from `y` on, and returns where the last one ends.
-pub(super) fn draw(svg: &mut Svg, run: &Collected, across: &Scale, mut y: f64, lane: f64) -> f64 {
-    let middle = lane / 2.0;
+pub(super) fn draw(svg: &mut Svg, run: &Collected, across: &Scale, mut y: f64, row: f64) -> f64 {
+    let middle = row / 2.0;
     for node in &run.nodes {
         let name = format!("n{node}");
         svg.text([LEFT - 8.0, y + 13.0], "end", "", &name);
@@ -27,7 +27,7 @@ pub(super) fn draw(svg: &mut Svg, run: &Collected, across: &Scale, mut y: f64, l
             svg.rect([across.at(from), y + middle - 3.0], size, "half plain", &words);
         }
         for (from, to, term) in leads(run, *node) {
-            let size = [(across.at(to) - across.at(from)).max(1.0), lane - 6.0];
+            let size = [(across.at(to) - across.at(from)).max(1.0), row - 6.0];
             let words = format!("{name} leads in term {term}, {from:.3} s to {to:.3} s");
             svg.rect([across.at(from), y + 3.0], size, "bar k2", &words);
             if across.at(to) - across.at(from) > 40.0 {
@@ -35,7 +35,7 @@ pub(super) fn draw(svg: &mut Svg, run: &Collected, across: &Scale, mut y: f64, l
             }
         }
         events(svg, run, across, (*node, y + middle));
-        y += lane;
+        y += row;
     }
     y
 }

@@ -11,7 +11,7 @@ use crate::check::history::Installation;
 
 /// How many marks of one row are drawn one by one.
 pub(super) const MARKS_MAX: usize = 1500;
-const LANE: f64 = 18.0;
+const ROW: f64 = 18.0;
 const LATENCY: f64 = 210.0;
 const RATE: f64 = 110.0;
 const QUANTILES: f64 = 130.0;
@@ -22,28 +22,28 @@ const TOP: f64 = 30.0;
 pub(super) fn draw(run: &Collected, marks: &[(f64, String)]) -> String {
     let families = run.families();
     let rows = families.len() + run.nodes.len() + usize::from(!marks.is_empty());
-    let lanes = rows as f64 * LANE;
-    let height = TOP + lanes + LATENCY + RATE + QUANTILES + 4.0 * GAP;
+    let rows = rows as f64 * ROW;
+    let height = TOP + rows + LATENCY + RATE + QUANTILES + 4.0 * GAP;
     let mut svg = Svg::new(WIDTH, height);
     let across = Scale::linear(0.0, run.end.max(1e-3), [LEFT, WIDTH - RIGHT]);
     svg.text([LEFT, 16.0], "start", "title", "The run");
     legend(&mut svg, 16.0, OUTCOMES.iter().map(|outcome| ((*outcome).to_owned(), *outcome)));
-    let panels = [TOP + lanes + 22.0, height - 26.0];
+    let panels = [TOP + rows + 22.0, height - 26.0];
     shade(&mut svg, run, &families, &across, panels);
     let mut y = TOP;
     for (colour, family) in families.iter().enumerate() {
         let faults: Vec<&Fault> =
             run.faults.iter().filter(|fault| fault.family == *family).collect();
-        lane(&mut svg, (&across, run.end), y, (family, colour), &faults);
-        y += LANE;
+        row(&mut svg, (&across, run.end), y, (family, colour), &faults);
+        y += ROW;
     }
-    y = nodes::draw(&mut svg, run, &across, y, LANE);
+    y = nodes::draw(&mut svg, run, &across, y, ROW);
     if !marks.is_empty() {
         svg.text([LEFT - 8.0, y + 13.0], "end", "", "findings");
         for (at, words) in marks {
-            svg.dot([across.at(*at), y + LANE / 2.0], 4.0, "fill unknown", words);
+            svg.dot([across.at(*at), y + ROW / 2.0], 4.0, "fill unknown", words);
         }
-        y += LANE;
+        y += ROW;
     }
     y += GAP;
     density(&mut svg, &run.bins, &across, y);
@@ -75,7 +75,7 @@ fn shade(
     }
 }
 
-fn lane(
+fn row(
     svg: &mut Svg,
     (across, end): (&Scale, f64),
     y: f64,
@@ -108,7 +108,7 @@ fn lane(
         } else {
             format!("{look} k{}", colour % 8)
         };
-        svg.rect([from, y + 3.0], [(to - from).max(1.5), LANE - 6.0], &class, &words);
+        svg.rect([from, y + 3.0], [(to - from).max(1.5), ROW - 6.0], &class, &words);
     }
 }
 

@@ -1,6 +1,6 @@
 //! Runs scripts on the bare keyspace: no connection, no log, a clock that the script moves.
 //!
-//! Owns: words → command → reply without any door, and time, which stands still but for `until`. Does not own:
+//! Owns: words → command → reply without a connection, and time, which stands still but for `until`. Does not own:
 //! steps that need a connection; they are left out. Invariant: what RESP2 would say is what is compared.
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! Nodes that come and go: a cluster whose processes are started, killed, paused and asked to leave one by one.
 //!
-//! Owns: the shared secret and settings, the place (slot) of each node with its addresses and folder, the list of doors
-//! that clients see. Does not own: when who comes and goes. Invariant: the list of doors holds exactly the nodes that were
+//! Owns: the shared secret and settings, the place (slot) of each node with its addresses and folder, the list of endpoints
+//! that clients see. Does not own: when who comes and goes. Invariant: the list of endpoints holds exactly the nodes that were
 //! ready and that nobody has killed or asked to leave.
 
 use std::collections::BTreeMap;
@@ -20,11 +20,11 @@ use super::{
     http_get, keygen, look, wait_for,
 };
 use crate::check::history::Happening;
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::network::Network;
 
-/// What clients must say where the RESP door is open to a network.
+/// What clients must say where the Redis port is open to a network.
 const PASSWORD: &str = "only for tests on a private network";
 /// How long a planned leave may take.
 const LEAVE_DEADLINE: Duration = Duration::from_secs(30);
@@ -62,7 +62,7 @@ pub struct Group {
     listens: BTreeMap<usize, SocketAddr>,
     starts: BTreeMap<usize, usize>,
     owns: BTreeMap<usize, Own>,
-    doors: watch::Sender<Vec<Door>>,
+    endpoints: watch::Sender<Vec<Endpoint>>,
     diary: Diary,
     /// Whether the nodes meet in the group's folder, without seeds.
     is_meeting: bool,
@@ -79,7 +79,7 @@ impl Group {
         let secret_file = folder.path().join("secret");
         std::fs::write(&secret_file, keygen(&program)?)?;
         restrict(&secret_file)?;
-        let doors = watch::Sender::new(Vec::new());
+        let endpoints = watch::Sender::new(Vec::new());
         let (nodes, listens, starts, owns) = Default::default();
         let diary = Diary::default();
         Ok(Self {
@@ -92,21 +92,21 @@ impl Group {
             listens,
             starts,
             owns,
-            doors,
+            endpoints,
             diary,
         })
     }
 
-    /// Returns the doors that are open, as they change.
+    /// Returns the endpoints that are open, as they change.
     #[must_use]
-    pub fn doors(&self) -> watch::Receiver<Vec<Door>> {
-        self.doors.subscribe()
+    pub fn endpoints(&self) -> watch::Receiver<Vec<Endpoint>> {
+        self.endpoints.subscribe()
     }
 
-    /// Returns the doors that are open now.
+    /// Returns the endpoints that are open now.
     #[must_use]
-    pub fn open(&self) -> Vec<Door> {
-        self.doors.borrow().clone()
+    pub fn open(&self) -> Vec<Endpoint> {
+        self.endpoints.borrow().clone()
     }
 
     /// Returns the places of the nodes that run.
@@ -169,7 +169,7 @@ impl Group {
         self.folder.path()
     }
 
-    /// Asks all open doors who leads and votes.
+    /// Asks all open endpoints who leads and votes.
     pub async fn look(&self) -> View {
         look(&self.open()).await
     }
@@ -228,7 +228,7 @@ impl Group {
             let password = self.plan.network.is_some().then(|| PASSWORD.to_owned());
             let (id, resp, http) = (node.id.clone(), node.resp, node.http);
             self.nodes.insert(slot, node);
-            self.show(Door { slot, id, resp, http, password });
+            self.show(Endpoint { slot, id, resp, http, password });
         }
         Ok(())
     }
@@ -292,11 +292,11 @@ impl Group {
             drop(std::fs::rename(folder.join(format!("{name}.{ending}")), folder.join(earlier)));
         }
         let config = folder.join(format!("{name}.toml"));
-        let door = format!("\n[resp]\npassword = \"{PASSWORD}\"\n");
-        let door = if self.plan.network.is_some() { &door } else { "" };
+        let resp = format!("\n[resp]\npassword = \"{PASSWORD}\"\n");
+        let resp = if self.plan.network.is_some() { &resp } else { "" };
         let own = self.plan.config.replace("{slot}", &slot.to_string());
         let own = own.replace("{folder}", &folder.display().to_string());
-        std::fs::write(&config, format!("{own}{door}"))?;
+        std::fs::write(&config, format!("{own}{resp}"))?;
         let listen = self.listens.get(&slot).copied();
         let at = |port: u16| Some(SocketAddr::new(listen?.ip(), port).to_string());
         let in_network = self.plan.network.is_some();
@@ -344,15 +344,15 @@ impl Group {
         Ok(process)
     }
 
-    fn show(&self, door: Door) {
-        self.doors.send_modify(|doors| {
-            doors.retain(|other| other.slot != door.slot);
-            doors.push(door);
+    fn show(&self, endpoint: Endpoint) {
+        self.endpoints.send_modify(|endpoints| {
+            endpoints.retain(|other| other.slot != endpoint.slot);
+            endpoints.push(endpoint);
         });
     }
 
     fn hide(&self, slot: usize) {
-        self.doors.send_modify(|doors| doors.retain(|door| door.slot != slot));
+        self.endpoints.send_modify(|endpoints| endpoints.retain(|endpoint| endpoint.slot != slot));
     }
 
     /// Ends the process in `slot` as a crash does.
@@ -382,7 +382,7 @@ impl Group {
         Ok(())
     }
 
-    /// Returns why the node in `slot` stopped by itself, if it has; it then runs no longer, and no door is shown.
+    /// Returns why the node in `slot` stopped by itself, if it has; it then runs no longer, and no endpoint is shown.
     ///
     /// # Errors
     /// When it has ended without a reason or with another code than 1, or none runs there.
@@ -398,7 +398,7 @@ impl Group {
         why
     }
 
-    /// Sends a signal to the node in `slot`, which stays in the list of doors.
+    /// Sends a signal to the node in `slot`, which stays in the list of endpoints.
     ///
     /// # Errors
     /// When there is none.
@@ -472,10 +472,10 @@ impl Group {
     pub async fn settle(&mut self, voters: usize, patience: Duration) -> Outcome {
         let what = format!("{voters} live voters, and everybody ready");
         let settled = wait_for(&what, patience, || async {
-            let doors = self.open();
-            let view = look(&doors).await;
-            let is_so =
-                view.voters(&doors) == Some((voters, voters)) && view.ready() == doors.len();
+            let endpoints = self.open();
+            let view = look(&endpoints).await;
+            let is_so = view.voters(&endpoints) == Some((voters, voters))
+                && view.ready() == endpoints.len();
             if is_so { Ok(()) } else { Err(Failure::new(format!("{view:?}"))) }
         })
         .await;

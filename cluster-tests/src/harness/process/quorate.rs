@@ -233,7 +233,7 @@ impl Node {
             .map_err(|failure| Failure::new(format!("{failure}; {}", self.process.log_end())))
     }
 
-    /// Connects to the RESP door.
+    /// Connects to the Redis port.
     ///
     /// # Errors
     /// When it does not accept.

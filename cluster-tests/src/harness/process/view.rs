@@ -1,6 +1,6 @@
 //! What the nodes of a cluster say of it, put together.
 //!
-//! Owns: asking all doors for `/status` at once, and who leads by the highest term. Does not own: what follows from it.
+//! Owns: asking all endpoints for `/status` at once, and who leads by the highest term. Does not own: what follows from it.
 //! Invariant: a node that does not answer within a second counts as silent, and holds nobody up longer.
 
 use std::net::SocketAddr;
@@ -11,7 +11,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use super::quorate::status;
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 
 /// How long a node may take to tell its status.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -34,7 +34,7 @@ pub struct Glimpse {
 /// What all nodes that answer say.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct View {
-    /// One for each node that answered, in the order of the doors.
+    /// One for each node that answered, in the order of the endpoints.
     pub glimpses: Vec<Glimpse>,
 }
 
@@ -46,11 +46,12 @@ impl View {
         leaders.max_by_key(|glimpse| glimpse.term)
     }
 
-    /// Returns how many vote, and how many of them are behind `doors`, by the word of the leader.
+    /// Returns how many vote, and how many of them are behind `endpoints`, by the word of the leader.
     #[must_use]
-    pub fn voters(&self, doors: &[Door]) -> Option<(usize, usize)> {
+    pub fn voters(&self, endpoints: &[Endpoint]) -> Option<(usize, usize)> {
         let voters = &self.leader()?.voters;
-        let live = voters.iter().filter(|id| doors.iter().any(|door| door.id == **id)).count();
+        let live =
+            voters.iter().filter(|id| endpoints.iter().any(|endpoint| endpoint.id == **id)).count();
         Some((voters.len(), live))
     }
 
@@ -61,14 +62,15 @@ impl View {
     }
 }
 
-/// Asks all `doors` at once.
-pub async fn look(doors: &[Door]) -> View {
+/// Asks all `endpoints` at once.
+pub async fn look(endpoints: &[Endpoint]) -> View {
     let mut asked = JoinSet::new();
-    for door in doors {
-        asked.spawn(glimpse(door.slot, door.http));
+    for endpoint in endpoints {
+        asked.spawn(glimpse(endpoint.slot, endpoint.http));
     }
     let mut glimpses: Vec<Glimpse> = asked.join_all().await.into_iter().flatten().collect();
-    glimpses.sort_by_key(|glimpse| doors.iter().position(|door| door.slot == glimpse.slot));
+    glimpses
+        .sort_by_key(|glimpse| endpoints.iter().position(|endpoint| endpoint.slot == glimpse.slot));
     View { glimpses }
 }
 
@@ -107,14 +109,17 @@ mod tests {
         };
         assert_eq!(view.leader().map(|leader| leader.slot), Some(2));
         let address = SocketAddr::from(([127, 0, 0, 1], 1));
-        let door = |slot, id: &str| Door {
+        let endpoint = |slot, id: &str| Endpoint {
             slot,
             id: id.into(),
             resp: address,
             http: address,
             password: None,
         };
-        assert_eq!(view.voters(&[door(1, "a"), door(2, "b"), door(4, "d")]), Some((3, 2)));
+        assert_eq!(
+            view.voters(&[endpoint(1, "a"), endpoint(2, "b"), endpoint(4, "d")]),
+            Some((3, 2))
+        );
         assert_eq!(View::default().voters(&[]), None);
         assert_eq!(view.ready(), 3);
     }

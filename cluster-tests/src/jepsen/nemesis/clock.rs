@@ -116,10 +116,10 @@ fn now() -> i64 {
 
 /// Reads how far the clock of the node in `slot` is beside this one, at least and at most, in milliseconds.
 async fn offset(field: &Field, slot: usize) -> Outcome<(i64, i64)> {
-    let doors = field.group.open();
-    let door = doors.iter().find(|door| door.slot == slot);
+    let endpoints = field.group.open();
+    let endpoint = endpoints.iter().find(|endpoint| endpoint.slot == slot);
     let mut client =
-        door.ok_or_else(|| Failure::new(format!("n{slot} has no door")))?.open().await?;
+        endpoint.ok_or_else(|| Failure::new(format!("n{slot} has no endpoint")))?.open().await?;
     let asked = now();
     // TIME tells the time of the cluster where this machine's is far from it.
     let reply = client.call(&[b"INFO", b"server"]).await?;

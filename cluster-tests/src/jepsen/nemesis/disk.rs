@@ -1,7 +1,7 @@
 //! No space left on a node's disk.
 //!
-//! Owns: filling it, and making room. Does not own: when that comes. Invariant: a node that stops has said that its disk is full,
-//! or the run fails; one that goes on is left alone; it is started again only after there is room.
+//! Owns: filling it, and making space. Does not own: when that comes. Invariant: a node that stops has said that its disk is full,
+//! or the run fails; one that goes on is left alone; it is started again only after there is space.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ const MODES: [(Mode, Whom); 2] =
     [("leader's disk full", Whom::Leader), ("follower's disk full", Whom::Follower)];
 /// Counted in the books when a node stops, so that a report can tell it from one that went on.
 const STOPPED: Mode = "a full disk stops a node, which says so";
-/// The size of the writes that make a log ask for room.
+/// The size of the writes that make a log ask for space.
 const WRITE: usize = 256 * 1024;
 /// What the system says of a full disk.
 const FULL: &str = "No space left on device";
@@ -29,7 +29,7 @@ pub(super) struct Disk {
 }
 
 impl Disk {
-    /// Makes room, and starts the node if it has stopped.
+    /// Makes space, and starts the node if it has stopped.
     pub(super) async fn undo(&mut self, field: &mut Field) -> Outcome {
         let Some(slot) = self.full.take() else { return Ok(()) };
         if let Some(ground) = field.grounds.get(&slot) {

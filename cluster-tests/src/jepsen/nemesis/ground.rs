@@ -30,15 +30,15 @@ impl Ground {
         }
     }
 
-    /// Takes all the room that is left.
+    /// Takes all the space that is left.
     ///
     /// # Errors
-    /// When there is room left all the same.
+    /// When there is space left all the same.
     pub(super) fn fill(&self) -> Outcome {
         disks::fill(self.folder())
     }
 
-    /// Makes room again.
+    /// Makes space again.
     ///
     /// # Errors
     /// When the system refuses.

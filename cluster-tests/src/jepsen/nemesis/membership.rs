@@ -78,7 +78,12 @@ async fn join(field: &mut Field, count: usize) -> Outcome<Vec<usize>> {
 
 /// Lets the node in `slot` leave, and sees that its vote is gone.
 async fn leave(field: &mut Field, slot: usize) -> Outcome {
-    let id = field.group.open().into_iter().find(|door| door.slot == slot).map(|door| door.id);
+    let id = field
+        .group
+        .open()
+        .into_iter()
+        .find(|endpoint| endpoint.slot == slot)
+        .map(|endpoint| endpoint.id);
     field.group.leave(&[slot]).await?;
     wipe(field, slot)?;
     voted(field).await?;

@@ -17,7 +17,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// The key of the nemesis's own writes.
 const KEY: &[u8] = b"nemesis:poke";
 
-/// Waits until a write at every open door is answered, and as many live nodes vote as belong there.
+/// Waits until a write at every open endpoint is answered, and as many live nodes vote as belong there.
 ///
 /// # Errors
 /// When it does not come to that within a minute, or a process has ended by itself.
@@ -28,10 +28,10 @@ pub(super) async fn recovered(field: &mut Field) -> Outcome {
         }
     }
     let mut result = Ok(());
-    for door in field.group.open() {
-        let what = format!("a write at n{}", door.slot);
+    for endpoint in field.group.open() {
+        let what = format!("a write at n{}", endpoint.slot);
         result = wait_for(&what, PATIENCE, || async {
-            match attempt(&mut door.open().await?, &[b"SET", KEY, b"1"]).await {
+            match attempt(&mut endpoint.open().await?, &[b"SET", KEY, b"1"]).await {
                 Effect::Done(_) => Ok(()),
                 other @ (Effect::Refused(_) | Effect::Unknown(_) | Effect::Cut) => {
                     Err(Failure::new(format!("{other:?}")))
@@ -68,13 +68,13 @@ const fn may_stay(voters: usize, live: usize, nodes: usize) -> bool {
 pub(super) async fn voted(field: &Field) -> Outcome {
     let least = field.slots.len().min(3);
     wait_for("votes of live nodes only", PATIENCE, || async {
-        let doors = field.group.open();
+        let endpoints = field.group.open();
         let view = field.group.look().await;
-        match view.voters(&doors) {
+        match view.voters(&endpoints) {
             Some((all, live))
-                if (all == live || may_stay(all, live, doors.len()))
+                if (all == live || may_stay(all, live, endpoints.len()))
                     && live >= least
-                    && view.ready() == doors.len() =>
+                    && view.ready() == endpoints.len() =>
             {
                 Ok(())
             }
@@ -88,8 +88,8 @@ pub(super) async fn voted(field: &Field) -> Outcome {
 pub(super) async fn poke(field: &Field, bytes: usize, patience: Duration) {
     let value = vec![b'p'; bytes];
     let poke = async {
-        for door in field.group.open() {
-            if let Ok(mut client) = door.open().await
+        for endpoint in field.group.open() {
+            if let Ok(mut client) = endpoint.open().await
                 && matches!(attempt(&mut client, &[b"SET", KEY, &value]).await, Effect::Done(_))
             {
                 return;

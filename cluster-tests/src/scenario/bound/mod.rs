@@ -46,7 +46,7 @@ pub struct Line {
 /// The command line of the program that holds state until it is killed.
 #[derive(Debug, Args)]
 pub struct HoldLine {
-    /// The RESP door of a node
+    /// The Redis port of a node
     #[arg(long)]
     address: SocketAddr,
     /// How many hash fields, and how many keys
@@ -90,22 +90,22 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     })
     .await;
     clients.figure("from the kill of a client until its state is gone", |round| Some(round.gone));
-    let doors = figures::rounds("node stopped", line.stalls, async |number| {
+    let stalled = figures::rounds("node stopped", line.stalls, async |number| {
         stall_node(hold, stall, number).await
     })
     .await;
     let programs =
         figures::rounds("program stopped", line.stalls, async |_| stall_program(hold, stall).await)
             .await;
-    for (who, rounds) in [("node", &doors), ("program", &programs)] {
+    for (who, rounds) in [("node", &stalled), ("program", &programs)] {
         let (gone, back) = ("from the stop of a", "from the continuation of a");
         rounds.figure(&format!("{gone} {who} until its state is gone"), |round| Some(round.gone));
         rounds.figure(&format!("{back} {who} until its state is back"), |round| round.back);
     }
-    Ok(figures::exit(nodes.failed + clients.failed + doors.failed + programs.failed))
+    Ok(figures::exit(nodes.failed + clients.failed + stalled.failed + programs.failed))
 }
 
-/// Binds everything through the RESP door at `address`, then stays connected.
+/// Binds everything through the Redis port at `address`, then stays connected.
 ///
 /// # Errors
 /// When the node refuses, or the connection ends.

@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep};
 use super::history::{Counter, History, Saw, Step};
 use crate::harness::chance::Chance;
 use crate::harness::client::Client;
-use crate::harness::endpoint::{Door, Effect, attempt};
+use crate::harness::endpoint::{Effect, Endpoint, attempt};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::Group;
 use crate::harness::reply::Reply;
@@ -40,7 +40,7 @@ impl Clients {
                 let one = One {
                     id: tasks.len(),
                     slot,
-                    doors: group.doors(),
+                    endpoints: group.endpoints(),
                     begun,
                     chance: chance.branch(),
                 };
@@ -66,7 +66,7 @@ impl Clients {
 struct One {
     id: usize,
     slot: usize,
-    doors: watch::Receiver<Vec<Door>>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
     begun: Instant,
     chance: Chance,
 }
@@ -86,8 +86,9 @@ impl One {
     }
 
     async fn connect(&self) -> Option<Client> {
-        let door = self.doors.borrow().iter().find(|door| door.slot == self.slot).cloned();
-        door?.open().await.ok()
+        let endpoint =
+            self.endpoints.borrow().iter().find(|endpoint| endpoint.slot == self.slot).cloned();
+        endpoint?.open().await.ok()
     }
 
     /// Asks for one thing; gives the connection back if it can be used further.

@@ -16,7 +16,7 @@ use self::client::Clients;
 use self::history::{Counter, Final};
 use self::nemesis::Nemesis;
 use crate::harness::chance::Chance;
-use crate::harness::endpoint::{Door, read_number};
+use crate::harness::endpoint::{Endpoint, read_number};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::network::Network;
 use crate::harness::process::{Group, Plan, wait_for};
@@ -93,10 +93,10 @@ async fn increments(line: &Line, group: &mut Group) -> Outcome {
     troubled?;
     group.settle(line.nodes.min(3), HEAL_DEADLINE).await?;
     let mut finals = None;
-    for door in group.open() {
-        let read = wait_for("the final counts", HEAL_DEADLINE, || read_final(&door)).await?;
+    for endpoint in group.open() {
+        let read = wait_for("the final counts", HEAL_DEADLINE, || read_final(&endpoint)).await?;
         if finals.is_some_and(|other| other != read) {
-            let text = format!("n{} reads {read:?}, others {finals:?}", door.slot);
+            let text = format!("n{} reads {read:?}, others {finals:?}", endpoint.slot);
             return Err(Failure::new(text));
         }
         finals = Some(read);
@@ -106,8 +106,8 @@ async fn increments(line: &Line, group: &mut Group) -> Outcome {
     check_logs(line, group, read).await
 }
 
-async fn read_final(door: &Door) -> Outcome<Final> {
-    let mut client = door.open().await?;
+async fn read_final(endpoint: &Endpoint) -> Outcome<Final> {
+    let mut client = endpoint.open().await?;
     let mut read = Final::default();
     for counter in Counter::ALL {
         *read.of_mut(counter) = read_number(&mut client, counter.read()).await?;

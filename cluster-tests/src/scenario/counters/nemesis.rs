@@ -153,10 +153,10 @@ impl Nemesis {
     /// Waits until a write at every node is answered.
     async fn recovered(&self, group: &mut Group) -> Outcome {
         let mut result = Ok(());
-        for door in group.open() {
-            let what = format!("a write at n{}", door.slot);
+        for endpoint in group.open() {
+            let what = format!("a write at n{}", endpoint.slot);
             result = wait_for(&what, RECOVERY_DEADLINE, || async {
-                match attempt(&mut door.open().await?, &[b"SET", b"recovered", b"1"]).await {
+                match attempt(&mut endpoint.open().await?, &[b"SET", b"recovered", b"1"]).await {
                     Effect::Done(_) => Ok(()),
                     other @ (Effect::Refused(_) | Effect::Unknown(_) | Effect::Cut) => {
                         Err(Failure::new(format!("{other:?}")))

@@ -12,7 +12,7 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
 use super::Load;
-use crate::harness::endpoint::{Door, Effect, attempt, check_keys, longest_gap};
+use crate::harness::endpoint::{Effect, Endpoint, attempt, check_keys, longest_gap};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::network::{Network, isolate as cuts};
 use crate::harness::process::{Group, Plan};
@@ -71,13 +71,13 @@ pub(super) async fn isolate(
 ) -> Outcome<Isolation> {
     group.settle(nodes.min(3), SETTLE_DEADLINE).await?;
     let leader = group.leader().await?;
-    let doors = group.open();
+    let endpoints = group.open();
     let stop = Arc::new(AtomicBool::new(false));
     let mut writers: Vec<JoinHandle<Record>> = Vec::new();
-    for door in &doors {
+    for endpoint in &endpoints {
         for writer in 0..load.writers {
-            let prefix = format!("i{number}:{}:{writer}:", door.slot);
-            writers.push(tokio::spawn(write(door.clone(), prefix, Arc::clone(&stop))));
+            let prefix = format!("i{number}:{}:{writer}:", endpoint.slot);
+            writers.push(tokio::spawn(write(endpoint.clone(), prefix, Arc::clone(&stop))));
         }
     }
     sleep(load.before).await;
@@ -98,14 +98,14 @@ pub(super) async fn isolate(
     cut?;
     healing?;
     group.settle(nodes.min(3), SETTLE_DEADLINE).await?;
-    for door in &doors {
-        let mut client = door.open().await?;
+    for endpoint in &endpoints {
+        let mut client = endpoint.open().await?;
         for record in &records {
             let checked = check_keys(&mut client, &record.prefix, &record.acknowledged).await;
-            checked.map_err(|failure| failure.during(format!("n{}", door.slot)))?;
+            checked.map_err(|failure| failure.during(format!("n{}", endpoint.slot)))?;
         }
     }
-    judge(leader, &doors, &records, [begun, healed])
+    judge(leader, &endpoints, &records, [begun, healed])
 }
 
 fn network(group: &Group) -> Outcome<&Network> {
@@ -114,7 +114,7 @@ fn network(group: &Group) -> Outcome<&Network> {
 
 fn judge(
     leader: usize,
-    doors: &[Door],
+    endpoints: &[Endpoint],
     records: &[Record],
     [begun, healed]: [Instant; 2],
 ) -> Outcome<Isolation> {
@@ -123,7 +123,7 @@ fn judge(
         here.flat_map(|record| record.times.iter().copied())
     };
     let mut gap = Duration::ZERO;
-    for slot in doors.iter().map(|door| door.slot).filter(|slot| *slot != leader) {
+    for slot in endpoints.iter().map(|endpoint| endpoint.slot).filter(|slot| *slot != leader) {
         let here: Vec<Instant> = times(slot).collect();
         let longest = longest_gap(&here, begun);
         let longest = longest.ok_or_else(|| Failure::new(format!("n{slot} took no writes")))?;
@@ -144,13 +144,13 @@ fn judge(
 }
 
 /// Writes at one node until told to stop, one write after the other.
-async fn write(door: Door, prefix: String, stop: Arc<AtomicBool>) -> Record {
-    let mut record = Record { slot: door.slot, prefix, ..Record::default() };
+async fn write(endpoint: Endpoint, prefix: String, stop: Arc<AtomicBool>) -> Record {
+    let mut record = Record { slot: endpoint.slot, prefix, ..Record::default() };
     let mut client = None;
     let mut number = 0_u64;
     while !stop.load(Ordering::Relaxed) {
         let Some(open) = &mut client else {
-            client = door.open().await.ok();
+            client = endpoint.open().await.ok();
             continue;
         };
         number += 1;
@@ -176,11 +176,16 @@ async fn write(door: Door, prefix: String, stop: Arc<AtomicBool>) -> Record {
 mod tests {
     use super::*;
 
-    fn doors() -> Vec<Door> {
+    fn endpoints() -> Vec<Endpoint> {
         let address = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
-        let door =
-            |slot| Door { slot, id: String::new(), resp: address, http: address, password: None };
-        (1..=3).map(door).collect()
+        let endpoint = |slot| Endpoint {
+            slot,
+            id: String::new(),
+            resp: address,
+            http: address,
+            password: None,
+        };
+        (1..=3).map(endpoint).collect()
     }
 
     #[test]
@@ -199,15 +204,15 @@ mod tests {
             record(3, &[995, 1900, 2000, 4400]),
         ];
         // At n2 nothing came from 1.5 s to 4.5 s.
-        let round = judge(1, &doors(), &records, cut);
+        let round = judge(1, &endpoints(), &records, cut);
         assert!(round.is_err(), "{round:?}");
         let records = [
             record(1, &[990, 5000]),
             record(2, &[0, 980, 1500, 1600, 2600, 3600, 4500]),
             record(3, &[995, 2045, 2500, 3500, 4400]),
         ];
-        let round = judge(1, &doors(), &records, cut).map(|round| (round.gap, round.behind));
+        let round = judge(1, &endpoints(), &records, cut).map(|round| (round.gap, round.behind));
         assert_eq!(round, Ok((Duration::from_millis(1050), 0)));
-        assert!(judge(1, &doors(), &records[..1], cut).is_err());
+        assert!(judge(1, &endpoints(), &records[..1], cut).is_err());
     }
 }

@@ -228,15 +228,15 @@ impl Fleet {
 
     /// Says what part the nodes in `slots` have in agreement, if it is more than to follow.
     async fn roles(&self, slots: &[usize]) -> String {
-        let doors = self.group.open();
+        let endpoints = self.group.open();
         let view = self.group.look().await;
         let mut roles = Vec::new();
-        for door in doors.iter().filter(|door| slots.contains(&door.slot)) {
+        for endpoint in endpoints.iter().filter(|endpoint| slots.contains(&endpoint.slot)) {
             if let Some(leader) = view.leader() {
-                if leader.slot == door.slot {
-                    roles.push(format!("n{} led", door.slot));
-                } else if leader.voters.contains(&door.id) {
-                    roles.push(format!("n{} voted", door.slot));
+                if leader.slot == endpoint.slot {
+                    roles.push(format!("n{} led", endpoint.slot));
+                } else if leader.voters.contains(&endpoint.id) {
+                    roles.push(format!("n{} voted", endpoint.slot));
                 }
             }
         }

@@ -1,6 +1,6 @@
 //! Watches that three nodes vote whenever three or more live.
 //!
-//! Owns: asking all doors again and again, and how long it was otherwise. Does not own: the limit. Invariant: while nobody says
+//! Owns: asking all endpoints again and again, and how long it was otherwise. Does not own: the limit. Invariant: while nobody says
 //! who votes, it counts as otherwise.
 
 use std::sync::Arc;
@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::task::JoinHandle;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::{Group, look};
 
@@ -54,11 +54,11 @@ pub(super) struct Monitor {
 impl Monitor {
     pub(super) fn start(group: &Group, begun: Instant) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
-        let (doors, stopped) = (group.doors(), Arc::clone(&stop));
+        let (endpoints, stopped) = (group.endpoints(), Arc::clone(&stop));
         let task = tokio::spawn(async move {
             let mut seen = Seen::default();
             while !stopped.load(Ordering::Relaxed) {
-                let now: Vec<Door> = doors.borrow().clone();
+                let now: Vec<Endpoint> = endpoints.borrow().clone();
                 let view = look(&now).await;
                 seen.note(begun.elapsed(), now.len(), view.voters(&now));
                 sleep(PAUSE).await;

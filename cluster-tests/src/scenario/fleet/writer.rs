@@ -15,7 +15,7 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::chance::Chance;
 use crate::harness::client::Client;
-use crate::harness::endpoint::{Door, Effect, another, attempt, check_keys, read_number};
+use crate::harness::endpoint::{Effect, Endpoint, another, attempt, check_keys, read_number};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::Group;
 use crate::harness::reply::Reply;
@@ -88,7 +88,7 @@ impl Writers {
             .map(|id| {
                 let writer = Writer {
                     record: Record { id, ..Record::default() },
-                    doors: group.doors(),
+                    endpoints: group.endpoints(),
                     chance: chance.branch(),
                     begun: Instant::now(),
                     slot: None,
@@ -117,7 +117,7 @@ impl Writers {
 
 struct Writer {
     record: Record,
-    doors: watch::Receiver<Vec<Door>>,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
     chance: Chance,
     begun: Instant,
     slot: Option<usize>,
@@ -147,10 +147,10 @@ impl Writer {
     }
 
     async fn connect(&mut self) {
-        let doors = self.doors.borrow().clone();
-        if let Some(door) = another(&doors, self.slot, &mut self.chance) {
-            self.slot = Some(door.slot);
-            self.client = door.open().await.ok();
+        let endpoints = self.endpoints.borrow().clone();
+        if let Some(endpoint) = another(&endpoints, self.slot, &mut self.chance) {
+            self.slot = Some(endpoint.slot);
+            self.client = endpoint.open().await.ok();
         }
         if self.client.is_none() {
             sleep(Duration::from_millis(10)).await;
@@ -241,11 +241,11 @@ impl Writer {
 
     /// Reads counter and register at another node. A read that fails tells nothing.
     async fn read_elsewhere(&mut self) {
-        let doors = self.doors.borrow().clone();
-        let Some(door) = another(&doors, self.slot, &mut self.chance) else { return };
-        let Ok(mut client) = door.open().await else { return };
+        let endpoints = self.endpoints.borrow().clone();
+        let Some(endpoint) = another(&endpoints, self.slot, &mut self.chance) else { return };
+        let Ok(mut client) = endpoint.open().await else { return };
         if let Err(Misread::Wrong(text)) = numbers(&mut client, &self.record).await {
-            self.record.broken.push(format!("read at n{}: {text}", door.slot));
+            self.record.broken.push(format!("read at n{}: {text}", endpoint.slot));
         }
     }
 }
@@ -289,9 +289,9 @@ pub(super) fn conflict(records: &[Record]) -> Option<String> {
     None
 }
 
-/// Reads everything back at `door`; returns how many writes were proved.
-pub(super) async fn check(door: &Door, records: &[Record]) -> Outcome<usize> {
-    let mut client = door.open().await?;
+/// Reads everything back at `endpoint`; returns how many writes were proved.
+pub(super) async fn check(endpoint: &Endpoint, records: &[Record]) -> Outcome<usize> {
+    let mut client = endpoint.open().await?;
     let mut proved = 0;
     for record in records {
         check_keys(&mut client, &format!("f{}:", record.id), &record.keys).await?;

@@ -14,7 +14,7 @@ use super::board::{Board, busy};
 use super::sequence::Orders;
 use crate::harness::chance::Chance;
 use crate::harness::client::{Client, encode};
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::heard::{self, Heard, hear};
 use crate::harness::pace::Pace;
@@ -54,7 +54,7 @@ impl Done {
 #[derive(Debug)]
 pub(super) struct Roamer {
     pub(super) id: usize,
-    pub(super) doors: watch::Receiver<Vec<Door>>,
+    pub(super) endpoints: watch::Receiver<Vec<Endpoint>>,
     pub(super) board: Arc<Board>,
     pub(super) chance: Chance,
     /// Commands a second.
@@ -64,14 +64,14 @@ pub(super) struct Roamer {
 }
 
 impl Roamer {
-    /// Gives the door of its own place, counted around, so that the nodes share the clients evenly.
-    async fn connect(&mut self) -> Outcome<(Door, Client)> {
-        let doors = self.doors.borrow().clone();
-        let place = self.id.checked_rem(doors.len()).unwrap_or_default();
-        let door = doors.get(place).cloned();
-        let opened = match door {
-            Some(door) => heard::open(&door).await.map(|client| (door, client)),
-            None => Err(Failure::new("no door")),
+    /// Gives the endpoint of its own place, counted around, so that the nodes share the clients evenly.
+    async fn connect(&mut self) -> Outcome<(Endpoint, Client)> {
+        let endpoints = self.endpoints.borrow().clone();
+        let place = self.id.checked_rem(endpoints.len()).unwrap_or_default();
+        let endpoint = endpoints.get(place).cloned();
+        let opened = match endpoint {
+            Some(endpoint) => heard::open(&endpoint).await.map(|client| (endpoint, client)),
+            None => Err(Failure::new("no endpoint")),
         };
         if opened.is_err() {
             sleep(PAUSE).await;
@@ -83,10 +83,10 @@ impl Roamer {
     pub(super) async fn listen(mut self) -> Done {
         let mut done = Done::default();
         while !self.board.is_over() {
-            let Ok((door, client)) = self.connect().await else { continue };
+            let Ok((endpoint, client)) = self.connect().await else { continue };
             let mut listener = Listener {
                 client,
-                slot: door.slot,
+                slot: endpoint.slot,
                 wanted: VecDeque::new(),
                 leaving: VecDeque::new(),
                 orders: Orders::default(),
@@ -94,10 +94,10 @@ impl Roamer {
             // It ends with the connection, and another one begins.
             let _end = self.listen_at(&mut listener, &mut done).await;
             for channel in listener.wanted.into_iter().chain(listener.leaving) {
-                self.board.release((door.slot, channel));
+                self.board.release((endpoint.slot, channel));
             }
             done.received += listener.orders.received;
-            let slot = door.slot;
+            let slot = endpoint.slot;
             let broken = listener.orders.broken.iter().take(3);
             done.broken.extend(broken.map(|text| format!("a listener at n{slot}: {text}")));
         }

@@ -75,11 +75,17 @@ pub(super) async fn run(
         let view = group.look().await;
         let voters: Vec<String> =
             view.leader().map(|leader| leader.voters.clone()).unwrap_or_default();
-        let doors = group.open();
-        let idle: Vec<usize> =
-            doors.iter().filter(|door| !voters.contains(&door.id)).map(|door| door.slot).collect();
-        let voting: Vec<usize> =
-            doors.iter().map(|door| door.slot).filter(|slot| !idle.contains(slot)).collect();
+        let endpoints = group.open();
+        let idle: Vec<usize> = endpoints
+            .iter()
+            .filter(|endpoint| !voters.contains(&endpoint.id))
+            .map(|endpoint| endpoint.slot)
+            .collect();
+        let voting: Vec<usize> = endpoints
+            .iter()
+            .map(|endpoint| endpoint.slot)
+            .filter(|slot| !idle.contains(slot))
+            .collect();
         let is_voter_due = Instant::now() > next_voter && live > 3 && voters.len() == 3;
         // One joins, one is killed, and then chance decides: a short run has seen both.
         let is_wanted = live <= nodes.saturating_sub(MORE) || chance.below(2) == 0;
@@ -98,9 +104,12 @@ pub(super) async fn run(
         } else {
             let of = if is_voter_due { voting } else { idle };
             let Some(slot) = chance.pick(&of) else { continue };
-            events
-                .gone
-                .extend(doors.iter().find(|door| door.slot == slot).map(|door| door.id.clone()));
+            events.gone.extend(
+                endpoints
+                    .iter()
+                    .find(|endpoint| endpoint.slot == slot)
+                    .map(|endpoint| endpoint.id.clone()),
+            );
             if is_voter_due {
                 next_voter = Instant::now() + VOTERS;
             }

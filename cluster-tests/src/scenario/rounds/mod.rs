@@ -139,7 +139,7 @@ async fn all(line: &Line, group: &mut Group) -> Outcome {
         let worker = Worker {
             id,
             way,
-            doors: group.doors(),
+            endpoints: group.endpoints(),
             board: Arc::clone(&board),
             chance: chance.branch(),
             subscribers: BTreeMap::new(),
@@ -196,13 +196,13 @@ fn background(
 ) -> JoinSet<Part> {
     let mut tasks = JoinSet::new();
     for id in 0..line.pairs {
-        let (doors, board, chance) = (group.doors(), Arc::clone(board), chance.branch());
-        let pair = Pair { id, doors, board, chance };
+        let (endpoints, board, chance) = (group.endpoints(), Arc::clone(board), chance.branch());
+        let pair = Pair { id, endpoints, board, chance };
         tasks.spawn(async { Part::Seen(pair.run().await) });
     }
     let mut roamer = |id: usize, of: usize, rate: usize| Roamer {
         id,
-        doors: group.doors(),
+        endpoints: group.endpoints(),
         board: Arc::clone(board),
         chance: chance.branch(),
         #[expect(clippy::cast_precision_loss, reason = "some thousands")]

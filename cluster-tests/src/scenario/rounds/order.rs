@@ -14,7 +14,7 @@ use super::board::Board;
 use super::sequence::{Sequence, channel_of};
 use crate::harness::chance::Chance;
 use crate::harness::client::{Client, encode};
-use crate::harness::endpoint::Door;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::heard::{self, Heard, hear};
 
@@ -49,7 +49,7 @@ impl Seen {
 #[derive(Debug)]
 pub(super) struct Pair {
     pub(super) id: usize,
-    pub(super) doors: watch::Receiver<Vec<Door>>,
+    pub(super) endpoints: watch::Receiver<Vec<Endpoint>>,
     pub(super) board: Arc<Board>,
     pub(super) chance: Chance,
 }
@@ -69,8 +69,8 @@ impl Pair {
     pub(super) async fn run(mut self) -> Seen {
         let mut seen = Seen::default();
         while !self.board.is_over() {
-            let doors = self.doors.borrow().clone();
-            let picked: Vec<&Door> = doors.iter().collect();
+            let endpoints = self.endpoints.borrow().clone();
+            let picked: Vec<&Endpoint> = endpoints.iter().collect();
             let (at, from) = (self.chance.pick(&picked), self.chance.pick(&picked));
             let (Some(at), Some(from)) = (at, from) else {
                 sleep(PAUSE).await;
@@ -98,7 +98,7 @@ impl Pair {
 
 /// Publishes numbers in batches until the stretch is over.
 async fn publish(
-    from: &Door,
+    from: &Endpoint,
     names: &[Vec<u8>; 2],
     shared: &Shared,
     mut chance: Chance,
@@ -110,7 +110,7 @@ async fn publish(
 }
 
 async fn publish_numbers(
-    from: &Door,
+    from: &Endpoint,
     names: &[Vec<u8>; 2],
     shared: &Shared,
     chance: &mut Chance,
@@ -139,8 +139,8 @@ async fn publish_numbers(
 
 /// Listens to both channels, lets the second come and go, and judges what comes.
 async fn listen(
-    at: &Door,
-    from: &Door,
+    at: &Endpoint,
+    from: &Endpoint,
     names: &[Vec<u8>; 2],
     shared: &Shared,
     chance: Chance,

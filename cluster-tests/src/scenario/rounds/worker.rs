@@ -14,7 +14,7 @@ use super::board::{Board, busy};
 use super::tally::{Facts, Kind, Scene, Tally, Verdict};
 use crate::harness::chance::Chance;
 use crate::harness::client::{Client, encode};
-use crate::harness::endpoint::{Door, another};
+use crate::harness::endpoint::{Endpoint, another};
 use crate::harness::heard::{self, Heard, hear};
 use crate::harness::reply::Reply;
 
@@ -41,7 +41,7 @@ pub(super) struct Way {
 pub(super) struct Worker {
     pub(super) id: usize,
     pub(super) way: Way,
-    pub(super) doors: watch::Receiver<Vec<Door>>,
+    pub(super) endpoints: watch::Receiver<Vec<Endpoint>>,
     pub(super) board: Arc<Board>,
     pub(super) chance: Chance,
     /// Open connections by the ids of their nodes.
@@ -68,11 +68,11 @@ impl Worker {
     }
 
     async fn round(&mut self, number: u64) {
-        let doors = self.doors.borrow().clone();
-        let Some(at) = self.chance.pick(&doors.iter().collect::<Vec<_>>()).cloned() else {
+        let endpoints = self.endpoints.borrow().clone();
+        let Some(at) = self.chance.pick(&endpoints.iter().collect::<Vec<_>>()).cloned() else {
             return sleep(Duration::from_millis(20)).await;
         };
-        let Some(from) = another(&doors, Some(at.slot), &mut self.chance) else { return };
+        let Some(from) = another(&endpoints, Some(at.slot), &mut self.chance) else { return };
         let kind = match self.chance.below(4) {
             0 if self.way.is_mixed => Kind::Primed,
             1 | 2 if self.way.is_mixed => Kind::Busy,
@@ -105,13 +105,18 @@ impl Worker {
     }
 
     /// Plays one round; what is cut is told in the facts.
-    async fn play(&mut self, scene: &Scene, at: &Door, from: &Door) -> (Facts, Option<Pair>) {
+    async fn play(
+        &mut self,
+        scene: &Scene,
+        at: &Endpoint,
+        from: &Endpoint,
+    ) -> (Facts, Option<Pair>) {
         let mut facts = Facts::default();
-        let open = async |clients: &mut BTreeMap<String, Client>, door: &Door| {
-            let known = clients.remove(&door.id);
+        let open = async |clients: &mut BTreeMap<String, Client>, endpoint: &Endpoint| {
+            let known = clients.remove(&endpoint.id);
             match known {
                 Some(client) => Ok(client),
-                None => heard::open(door).await,
+                None => heard::open(endpoint).await,
             }
         };
         let subscriber = open(&mut self.subscribers, at).await;

@@ -1,4 +1,4 @@
-//! The subscriber that reads nothing, as a client of the RESP door.
+//! The subscriber that reads nothing, as a client of the Redis port.
 //!
 //! Owns: its connection, how it is found out that it was cut off, what it reads in the end. Does not own: the load. Invariant: from its
 //! first message on, by which later gaps are known, not one byte is read until it is told to wake.

@@ -15,7 +15,7 @@ use crate::check::history::{self, Answer, Call, Recorder};
 use crate::check::{self, Rules};
 use crate::harness::chance::Chance;
 use crate::harness::client::Client;
-use crate::harness::endpoint::{Door, Effect, another, attempt};
+use crate::harness::endpoint::{Effect, Endpoint, another, attempt};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::process::wait_for;
 use crate::harness::reply::Reply;
@@ -53,7 +53,7 @@ impl Load {
         Self { shared, clients: JoinSet::new() }
     }
 
-    pub(super) fn resume(&mut self, nodes: &watch::Receiver<Vec<Door>>, chance: &mut Chance) {
+    pub(super) fn resume(&mut self, nodes: &watch::Receiver<Vec<Endpoint>>, chance: &mut Chance) {
         self.shared.is_paused.store(false, Ordering::Relaxed);
         for id in 1..=CLIENTS {
             self.clients.spawn(work(Arc::clone(&self.shared), id, nodes.clone(), chance.branch()));
@@ -84,7 +84,7 @@ impl Load {
     }
 
     /// Reads all keys at each of these nodes, so that the history shows a lost write.
-    pub(super) async fn read_all(&self, nodes: &[Door]) -> Outcome {
+    pub(super) async fn read_all(&self, nodes: &[Endpoint]) -> Outcome {
         for node in nodes {
             let mut client = node.open().await?;
             for (key, call) in (0..KEYS).flat_map(|key| [(key, Call::Read), (key, Call::Count)]) {
@@ -113,7 +113,7 @@ fn broke(error: tokio::task::JoinError) -> Failure {
 async fn work(
     shared: Arc<Shared>,
     id: u32,
-    nodes: watch::Receiver<Vec<Door>>,
+    nodes: watch::Receiver<Vec<Endpoint>>,
     mut chance: Chance,
 ) -> Outcome {
     let is_paused = || shared.is_paused.load(Ordering::Relaxed);
@@ -149,7 +149,7 @@ impl Shared {
     async fn perform(
         &self,
         client: &mut Client,
-        (id, node): (u32, &Door),
+        (id, node): (u32, &Endpoint),
         key: usize,
         call: Call,
     ) -> Outcome<bool> {

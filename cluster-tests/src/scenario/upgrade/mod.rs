@@ -123,7 +123,7 @@ impl Fleet {
         self.group.start(&SLOTS).await?;
         self.group.settle(3, PATIENCE).await?;
         self.load.read_all(&self.group.open()).await?;
-        self.load.resume(&self.group.doors(), &mut self.chance);
+        self.load.resume(&self.group.endpoints(), &mut self.chance);
         self.load.go_on().await
     }
 
