@@ -2,123 +2,87 @@
 //!
 //! Owns: the command line. Does not own: what the tools do. Invariant: exit code 0 means that everything
 //! asked for was done and passed.
-#![expect(clippy::print_stdout, clippy::print_stderr, reason = "this is a program for a terminal")]
+#![expect(clippy::print_stderr, reason = "this is a program for a terminal")]
 
+use std::ffi::OsString;
 use std::process::{Command, ExitCode};
 
-use crate::bench::driver;
-use crate::bench::fanout;
-use crate::bench::loads;
-use crate::bench::million;
-use crate::bench::observers;
-use crate::bench::requests;
-use crate::check;
-use crate::check::report;
-use crate::compat::script::{self, Flavour, Target};
-use crate::harness::failure::{Failure, Outcome};
-use crate::harness::network::{self, Entered};
-use crate::harness::process::{Cluster, RedisServer, redis_server};
-use crate::jepsen;
-use crate::scenario::bound;
-use crate::scenario::counters;
-use crate::scenario::durable;
-use crate::scenario::failover;
-use crate::scenario::fleet;
-use crate::scenario::leaves;
-use crate::scenario::rendezvous;
-use crate::scenario::rolling;
-use crate::scenario::rounds;
-use crate::scenario::slow;
-use crate::scenario::survivor;
-use crate::scenario::traffic;
-use crate::scenario::upgrade;
-use crate::sim;
-use crate::sim::mutants;
 use clap::{Args, Parser, Subcommand};
 
-#[derive(Debug, Parser)]
-#[command(about = "Tests whole clusters from outside")]
-struct Line {
-    #[command(subcommand)]
-    tool: Tool,
-}
+use crate::bench::Bench;
+use crate::check::{self, report};
+use crate::compat::Compat;
+use crate::harness::failure::{Failure, Outcome};
+use crate::harness::figures;
+use crate::harness::network::{self, Entered};
+use crate::harness::process::{Cluster, Node, RedisServer, redis_server, suite, until_signal};
+use crate::scenario::{Scenario, bound};
+use crate::{embedded, jepsen, sim};
 
-#[derive(Debug, Subcommand)]
-enum Tool {
-    /// Runs whole clusters on simulated machines, each from a seed and in a process of its own
-    Sim(sim::Line),
-    /// Repeats a seed of `sim`, and tells what happens
-    Replay(sim::ReplayLine),
+const ALIASES: &str = include_str!("../aliases");
+
+#[derive(Debug, Parser)]
+#[command(about = "Tests whole clusters from outside", args_override_self = true)]
+enum Verb {
+    /// Runs whole clusters on simulated machines, each from a seed
+    #[command(args_conflicts_with_subcommands = true)]
+    Sim {
+        #[command(subcommand)]
+        other: Option<Sim>,
+        #[command(flatten)]
+        line: sim::Line,
+    },
+    /// Runs real processes under one family of faults, and judges what their clients saw
+    #[command(args_conflicts_with_subcommands = true)]
+    Jepsen {
+        #[command(subcommand)]
+        other: Option<Jepsen>,
+        #[command(flatten)]
+        line: jepsen::Line,
+    },
+    /// Plays one planned course of events on real processes
+    #[command(subcommand)]
+    Scenario(Scenario),
+    /// Runs clients and programs that were written for Redis
+    #[command(subcommand)]
+    Compat(Compat),
+    /// Measures what things cost
+    #[command(subcommand)]
+    Bench(Bench),
+    /// Runs a command with servers at hand, and stops them when it ends
+    With(WithLine),
     /// One seed in this process; a part of `sim`
     #[command(hide = true)]
     SimSeed(sim::SeedLine),
-    /// Kills the leader under load, again and again, and measures how long no write is answered
-    Failover(failover::Line),
-    /// Shows a history as a page with plots
-    Report(report::Line),
-    /// Increments counters through all nodes while the leader is killed, paused and cut off
-    Counters(counters::Line),
-    /// Grows and shrinks a fleet of nodes while some are killed
-    Fleet(fleet::Line),
-    /// Lets the leader leave as planned, again and again, and measures how long no write is answered
-    Leaves(leaves::Line),
-    /// Restarts every node of a cluster under load, one after the other, with planned leaves
-    Rolling(rolling::Line),
-    /// Upgrades a fleet of the last release node by node, rolls it back, and changes its settings, under checked load
-    Upgrade(upgrade::Line),
-    /// Runs real processes under one family of faults, and judges what their clients saw
-    Jepsen(jepsen::Line),
-    /// The same for hours, with memory and disk measured
-    Soak(jepsen::SoakLine),
-    /// A program with a node inside; a part of `jepsen`
+    /// The program with a node inside
     #[command(hide = true)]
-    JepsenNode(crate::embedded::Line),
-    /// Kills and stops processes that had bound state, and watches it go and come back
-    Bound(bound::Line),
-    /// Processes that find each other on this machine: started at once, killed, started again
-    Rendezvous(rendezvous::Line),
-    /// Kills one process of two on this host, and three of five, and lets the others go on
-    Survivor(survivor::Line),
-    /// Kills durable nodes all at once, damages their files, fills their disk, cuts their power
-    Durable(durable::Line),
-    /// Measures what observers cost the leader, and how far behind they are
-    Observers(observers::Line),
-    /// Asks matchmaking drivers for rooms: of one process, of three nodes, of a redis-server
-    Driver(driver::Line),
-    /// Measures memory, snapshots and the start from disk with many keys
-    Million(million::Line),
-    /// Measures how long another client waits while one has very much to do, beside redis-server
-    Loads(loads::Line),
-    /// Delivers to many listeners at three processes, beside redis-server and NATS
-    Fanout(fanout::Line),
-    /// A program with a node and listeners inside; a part of `fanout`
-    #[command(hide = true)]
-    FanoutProgram(fanout::embed::Line),
-    /// Plants known bugs in a copy of the sources, and counts how many seeds it takes to catch each
-    Mutants(mutants::Line),
-    /// Subscribes at one node and publishes at another at once, again and again
-    Rounds(rounds::Line),
-    /// Measures what a busy channel sends to nodes on which nobody listens to it
-    Traffic(traffic::Line),
-    /// Measures what a subscriber that reads nothing does to the others
-    Slow(slow::Line),
-    /// Measures requests across processes beside redis-server, and kills responders
-    Requests(requests::Line),
-    /// A program with a node and responders inside; a part of `requests`
-    #[command(hide = true)]
-    RequestPeer(requests::peer::Line),
-    /// Binds state through a Redis port and holds it; a part of `bound`
+    Embedded(embedded::Line),
+    /// A client that binds state and holds it; a part of `scenario bound`
     #[command(hide = true)]
     Hold(bound::HoldLine),
-    /// A program with a node inside; a part of other tools
-    #[command(hide = true)]
-    Embed(bound::embed::Line),
-    /// Runs a command with servers at hand, and stops them when it ends
-    With(WithLine),
+}
+
+#[derive(Debug, Subcommand)]
+enum Sim {
+    /// Repeats a seed, and prints what happens
+    Replay(sim::ReplayLine),
+    /// Plants known bugs in a copy of the sources, and counts the seeds that it takes to catch each
+    Mutants(sim::mutants::Line),
+    /// Checks the formal models with spin
+    Model {
+        /// Only the checks whose line has this word
+        word: Option<OsString>,
+    },
+}
+
+#[derive(Debug, Subcommand)]
+enum Jepsen {
+    /// Runs for hours; memory and log must stay flat
+    Soak(jepsen::SoakLine),
     /// Judges a history that a run has left behind
     Check(check::ProgramLine),
-    /// Runs script files against servers that are there already
-    Script(ScriptLine),
+    /// Shows a history as a page with plots
+    Report(report::Line),
 }
 
 #[derive(Debug, Args)]
@@ -140,133 +104,65 @@ struct WithLine {
     command: Vec<String>,
 }
 
-#[derive(Debug, Args)]
-struct ScriptLine {
-    /// The RESP addresses of the nodes, for connections A, B and so on
-    #[arg(long, required = true, value_delimiter = ',', value_name = "IP:PORT")]
-    address: Vec<std::net::SocketAddr>,
-    /// The servers are the reference
-    #[arg(long)]
-    redis: bool,
-    /// The script files
-    #[arg(required = true)]
-    files: Vec<std::path::PathBuf>,
+/// Replaces an earlier name of a verb by the words that it stands for.
+fn resolve(mut words: Vec<OsString>) -> Vec<OsString> {
+    let mut rows = ALIASES.lines().filter(|row| !row.starts_with('#')).map(str::split_whitespace);
+    if let Some(row) =
+        rows.find(|row| words.get(1).is_some_and(|word| row.clone().next() == word.to_str()))
+    {
+        words.splice(1..2, row.skip(1).map(OsString::from));
+    }
+    words
 }
 
 /// Does what the command line asks for.
 #[must_use]
 pub fn main() -> ExitCode {
-    let tool = Line::parse().tool;
-    // No runtime but its own in a process that repeats a seed: tokio's generators count their threads for the whole process.
-    if let Tool::Replay(line) = &tool {
-        return code(sim::replay(line));
-    }
-    if let Tool::SimSeed(line) = &tool {
-        return code(sim::seed(line));
-    }
-    match tokio::runtime::Runtime::new() {
-        Ok(runtime) => code(runtime.block_on(run(tool))),
-        Err(error) => code(Err(error.into())),
-    }
-}
-
-fn code(result: Outcome<ExitCode>) -> ExitCode {
-    result.unwrap_or_else(|failure| {
+    run(Verb::parse_from(resolve(std::env::args_os().collect()))).unwrap_or_else(|failure| {
         eprintln!("cluster-tests: {failure}");
         ExitCode::FAILURE
     })
 }
 
-async fn run(tool: Tool) -> Outcome<ExitCode> {
-    match tool {
-        Tool::Failover(line) => run_failover(&line).await,
-        Tool::Report(line) => report::run(&line).map(|()| ExitCode::SUCCESS),
-        Tool::Counters(line) => run_counters(&line).await,
-        Tool::Fleet(line) => unless_told_to_stop(fleet::run(&line)).await,
-        Tool::Leaves(line) => unless_told_to_stop(leaves::run(&line)).await,
-        Tool::Upgrade(line) => unless_told_to_stop(upgrade::run(&line)).await,
-        Tool::Rolling(line) => unless_told_to_stop(rolling::run(&line)).await,
-        Tool::Jepsen(line) => jepsen::run(&line).await,
-        Tool::Soak(line) => jepsen::soak(&line).await,
-        Tool::JepsenNode(line) => crate::embedded::run(&line).await,
-        Tool::Bound(line) => bound::run(&line).await,
-        Tool::Hold(line) => bound::hold(&line).await,
-        Tool::Embed(line) => bound::embed::run(&line).await,
-        Tool::Rendezvous(line) => rendezvous::run(&line).await,
-        Tool::Survivor(line) => survivor::run(&line).await,
-        Tool::Durable(line) => durable::run(&line).await,
-        Tool::Observers(line) => observers::run(&line).await,
-        Tool::Driver(line) => driver::run(&line).await,
-        Tool::Million(line) => million::run(&line).await,
-        Tool::Loads(line) => loads::run(&line).await,
-        Tool::Fanout(line) => fanout::run(&line).await,
-        Tool::FanoutProgram(line) => fanout::embed::run(&line).await,
-        Tool::Rounds(line) => unless_told_to_stop(rounds::run(&line)).await,
-        Tool::Traffic(line) => run_traffic(&line).await,
-        Tool::Mutants(line) => mutants::run(&line).map(|()| ExitCode::SUCCESS),
-        Tool::Sim(line) => sim::run_seeds(&line).await,
-        Tool::Replay(_) | Tool::SimSeed(_) => {
-            Err(Failure::new("a simulation runs where no runtime is"))
+fn block_on(work: impl Future<Output = Outcome<ExitCode>>) -> Outcome<ExitCode> {
+    tokio::runtime::Runtime::new()?.block_on(work)
+}
+
+fn run(verb: Verb) -> Outcome<ExitCode> {
+    let passed = |()| ExitCode::SUCCESS;
+    match verb {
+        Verb::Sim { other: None, line } => block_on(sim::run_seeds(&line)),
+        // A process that repeats a seed has no other runtime: tokio's generators count the threads of the whole process.
+        Verb::SimSeed(line) => sim::seed(&line),
+        Verb::Sim { other: Some(Sim::Replay(line)), .. } => sim::replay(&line),
+        Verb::Sim { other: Some(Sim::Mutants(line)), .. } => sim::mutants::run(&line).map(passed),
+        Verb::Sim { other: Some(Sim::Model { word }), .. } => {
+            suite("sim", &["model".into(), word.unwrap_or_default()])
         }
-        Tool::Slow(line) => slow::run(&line).await,
-        Tool::Requests(line) => requests::run(&line).await,
-        Tool::RequestPeer(line) => requests::peer::run(&line).await,
-        Tool::Check(line) => check::run_program(&line),
-        Tool::With(line) => with_servers(&line).await,
-        Tool::Script(line) => run_scripts(&line).await,
+        Verb::Jepsen { other: None, line } => block_on(jepsen::run(&line)),
+        Verb::Jepsen { other: Some(Jepsen::Soak(line)), .. } => block_on(jepsen::soak(&line)),
+        Verb::Jepsen { other: Some(Jepsen::Check(line)), .. } => check::run_program(&line),
+        Verb::Jepsen { other: Some(Jepsen::Report(line)), .. } => report::run(&line).map(passed),
+        Verb::Scenario(scenario) => block_on(play(&scenario)),
+        Verb::Compat(compat) => block_on(compat.run()),
+        Verb::Bench(bench) => block_on(until_signal(bench.run())),
+        Verb::With(line) => block_on(until_signal(with_servers(&line))),
+        Verb::Embedded(line) => block_on(embedded::run(&line)),
+        Verb::Hold(line) => block_on(bound::hold(&line)),
     }
 }
 
-async fn run_traffic(line: &traffic::Line) -> Outcome<ExitCode> {
-    let network = match network::enter()? {
-        Entered::Inside(network) => Some(network),
-        Entered::Ended(code) => return Ok(code),
-        Entered::Missing(reason) => {
-            println!("left out: bytes on the wire between each two nodes, because {reason}");
-            None
-        }
-    };
-    unless_told_to_stop(traffic::run(line, network)).await
-}
-
-async fn run_counters(line: &counters::Line) -> Outcome<ExitCode> {
-    let network = if line.wants_network() {
+/// Plays a scenario, in network namespaces if it needs them.
+async fn play(scenario: &Scenario) -> Outcome<ExitCode> {
+    let mut inside = None;
+    if let Some(part) = scenario.needs_network() {
         match network::enter()? {
-            Entered::Inside(network) => Some(network),
+            Entered::Inside(network) => inside = Some(network),
             Entered::Ended(code) => return Ok(code),
-            Entered::Missing(reason) => {
-                println!("left out: partitions, because {reason}");
-                None
-            }
+            Entered::Missing(reason) => figures::left_out(format!("{part}, because {reason}")),
         }
-    } else {
-        println!("left out: partitions, because --no-network was given");
-        None
-    };
-    unless_told_to_stop(counters::run(line, network)).await
-}
-
-/// Does `work`; a signal drops it, and with it all processes that it has started.
-async fn unless_told_to_stop(work: impl Future<Output = Outcome>) -> Outcome<ExitCode> {
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    tokio::select! {
-        done = work => done.map(|()| ExitCode::SUCCESS),
-        _ = tokio::signal::ctrl_c() => Err(Failure::new("interrupted")),
-        _ = terminate.recv() => Err(Failure::new("terminated")),
     }
-}
-
-async fn run_failover(line: &failover::Line) -> Outcome<ExitCode> {
-    let network = match line.wants_network().then(network::enter).transpose()? {
-        Some(Entered::Inside(network)) => Some(network),
-        Some(Entered::Ended(code)) => return Ok(code),
-        Some(Entered::Missing(reason)) => {
-            println!("left out: isolations of the leader, because {reason}");
-            None
-        }
-        None => None,
-    };
-    unless_told_to_stop(failover::run(line, network)).await
+    until_signal(Box::pin(scenario.run(inside))).await
 }
 
 async fn with_servers(line: &WithLine) -> Outcome<ExitCode> {
@@ -292,9 +188,8 @@ async fn with_servers(line: &WithLine) -> Outcome<ExitCode> {
     if line.first_leads {
         cluster.votes().await?;
     }
-    let each = |field: fn(&crate::harness::process::Node) -> String| {
-        list(&cluster.nodes.iter().map(field).collect::<Vec<_>>())
-    };
+    let each =
+        |field: fn(&Node) -> String| list(&cluster.nodes.iter().map(field).collect::<Vec<_>>());
     let environment = [
         ("FLAVOUR", "quorate".to_owned()),
         ("RESP", each(|node| node.resp.to_string())),
@@ -312,7 +207,7 @@ async fn with_servers(line: &WithLine) -> Outcome<ExitCode> {
     Ok(code)
 }
 
-/// Runs the command with `QUORATE_TEST_*` variables; an interrupt ends it and the servers.
+/// Runs the command with `QUORATE_TEST_*` variables.
 async fn run_command(line: &WithLine, environment: &[(&str, String)]) -> Outcome<ExitCode> {
     let Some((program, arguments)) = line.command.split_first() else {
         return Err(Failure::new("no command"));
@@ -326,29 +221,29 @@ async fn run_command(line: &WithLine, environment: &[(&str, String)]) -> Outcome
         command.env("QUORATE_TEST_TOOLS", folder);
     }
     let mut child = tokio::process::Command::from(command).kill_on_drop(true).spawn()?;
-    let mut terminate = tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())?;
-    tokio::select! {
-        status = child.wait() => {
-            let code = status?.code().and_then(|code| u8::try_from(code).ok());
-            Ok(ExitCode::from(code.unwrap_or(1)))
-        }
-        _ = tokio::signal::ctrl_c() => Err(Failure::new("interrupted")),
-        _ = terminate.recv() => Err(Failure::new("terminated")),
-    }
+    let code = child.wait().await?.code().and_then(|code| u8::try_from(code).ok());
+    Ok(ExitCode::from(code.unwrap_or(1)))
 }
 
-async fn run_scripts(line: &ScriptLine) -> Outcome<ExitCode> {
-    let flavour = if line.redis { Flavour::Redis } else { Flavour::Quorate };
-    let target = Target { flavour, nodes: line.address.clone(), first: 0 };
-    let mut code = ExitCode::SUCCESS;
-    for file in &line.files {
-        match script::run(&script::load(file)?, &target).await {
-            Ok(count) => println!("{}: {count} steps passed", file.display()),
-            Err(failure) => {
-                println!("{failure}");
-                code = ExitCode::FAILURE;
-            }
+#[cfg(test)]
+mod tests {
+    use clap::CommandFactory;
+    use clap::error::ErrorKind;
+
+    use super::*;
+
+    #[test]
+    fn every_alias_stands_for_a_verb() {
+        Verb::command().debug_assert();
+        let root = std::path::Path::new(env!("CARGO_MANIFEST_DIR"));
+        for name in ALIASES.lines().skip(1).filter_map(|row| row.split(' ').next()) {
+            let parsed = Verb::try_parse_from(resolve(vec!["cluster-tests".into(), name.into()]));
+            let kind = parsed.err().map(|error| error.kind());
+            assert!(
+                matches!(kind, None | Some(ErrorKind::MissingRequiredArgument)),
+                "{name}: {kind:?}"
+            );
+            assert_eq!(root.join(name).is_file(), name.starts_with("run-"), "{name}");
         }
     }
-    Ok(code)
 }

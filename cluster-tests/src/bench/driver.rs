@@ -3,10 +3,8 @@
 //! Owns: the same questions to a driver of one process, of three nodes and of a redis-server, in turn, in one run. Does not own:
 //! what the answers are. Invariant: before each question some rows are written anew, so that nothing can be answered from memory
 //! that a game would not leave standing.
-#![expect(clippy::print_stdout, reason = "the lines are what the tool is for")]
 
 use std::process::ExitCode;
-use std::time::Duration;
 
 use clap::Args;
 use quorate::presence::driver::{Conditions, Listing, Order, Row, Sort};
@@ -14,10 +12,12 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use crate::compat::driver::{Ground, done, listing, nodes, same};
-use crate::harness::failure::{Failure, Outcome};
+use crate::harness::failure::Outcome;
+use crate::harness::figures;
 use crate::harness::process::{RedisServer, redis_server};
+use crate::harness::table::Table;
 
-/// `cluster-tests driver`.
+/// The command line.
 #[derive(Debug, Args)]
 pub struct Line {
     /// How many rooms are listed
@@ -80,7 +80,7 @@ fn room(number: usize, clients: u32) -> Outcome<Row> {
     done("a row", Row::try_from(&listing))
 }
 
-/// Measures all drivers, and prints a line for each question.
+/// Measures all drivers, and prints the table.
 ///
 /// # Errors
 /// When a driver fails, or two drivers differ.
@@ -90,19 +90,19 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let server = match redis_server() {
         Some(program) => Some(RedisServer::start(&program).await?),
         None => {
-            println!("left out: redis, because no redis-server is in the search path");
+            figures::left_out("redis, because no redis-server is in the search path");
             None
         }
     };
     if let Some(server) = &server {
-        grounds.push(Ground::redis(server)?);
+        grounds.insert(0, Ground::redis(server)?);
     }
     for ground in &grounds {
         for number in 0..line.rooms {
             done("insert", ground.at(number).insert(&room(number, 0)?).await)?;
         }
     }
-    println!("{} rooms, {} rounds, {} changes before each", line.rooms, line.rounds, line.changes);
+    let mut table = Table::default();
     for question in questions() {
         let mut times = vec![Vec::new(); grounds.len()];
         let mut next = 0usize;
@@ -115,9 +115,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
             let clients = u32::try_from(round % 15).unwrap_or_default();
             // In turn, and each of them first as often as the others.
             for place in (0..grounds.len()).map(|place| (place + round) % grounds.len()) {
-                let (Some(ground), Some(times)) = (grounds.get(place), times.get_mut(place)) else {
-                    return Err(Failure::new("as many times as drivers"));
-                };
+                let (ground, times) = (&grounds[place], &mut times[place]);
                 for number in &changed {
                     done("persist", ground.at(*number).persist(&room(*number, clients)?).await)?;
                 }
@@ -129,8 +127,11 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
             answers.dedup();
             same("different answers", answers.len(), 1)?;
         }
-        show(&question, &grounds, times);
+        for (ground, times) in grounds.iter().zip(times) {
+            table.add_times(question.name, ground.name, times);
+        }
     }
+    table.print();
     for node in nodes.into_iter().rev() {
         node.leave().await;
     }
@@ -146,30 +147,4 @@ async fn ask(ground: &Ground, round: usize, question: &Question) -> Outcome<usiz
         return Ok(usize::from(found.is_some()));
     }
     Ok(done(name, driver.query(conditions, sort).await)?.len())
-}
-
-fn show(question: &Question, grounds: &[Ground], times: Vec<Vec<Duration>>) {
-    let sorted = times.into_iter().map(|mut times| {
-        times.sort_unstable();
-        times
-    });
-    let sorted: Vec<Vec<Duration>> = sorted.collect();
-    let at = |times: &[Duration], part: usize| {
-        let place = times.len().saturating_sub(1) * part / 100;
-        times.get(place).copied().unwrap_or_default()
-    };
-    let reference = sorted.last().map_or(Duration::ZERO, |times| at(times, 50));
-    for (ground, times) in grounds.iter().zip(&sorted) {
-        let median = at(times, 50);
-        let ratio = reference.as_secs_f64() / median.as_secs_f64().max(1e-9);
-        println!(
-            "figure: {:<16} {:<8} median {:>9.3?}, 5 to 95 of 100: {:>9.3?} to {:>9.3?}, {ratio:>6.1} times as fast as {}",
-            question.name,
-            ground.name,
-            median,
-            at(times, 5),
-            at(times, 95),
-            grounds.last().map_or("", |ground| ground.name),
-        );
-    }
 }

@@ -1,7 +1,7 @@
 //! Many keys: their memory, their snapshot, what it does to writes, and the start from disk.
 //!
 //! Owns: the load and the measures. Does not own: when a node takes a snapshot; it is made to by the size of its log.
-//! Invariant: every figure names how many keys it was taken with.
+//! Invariant: a restart from disk gives the keys back, and keys that expire together cause no election.
 
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -13,9 +13,10 @@ use tokio::time::{Instant, sleep};
 
 use crate::harness::client::{Arrival, Client, REPLY_DEADLINE, encode};
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::figures::{self, quantile, text};
+use crate::harness::figures;
 use crate::harness::process::{Cluster, Node, Signal, wait_for};
 use crate::harness::reply::Reply;
+use crate::harness::table::Table;
 
 /// How many keys one request sets.
 const BATCH: usize = 500;
@@ -29,6 +30,8 @@ const DUE_DEADLINE: Duration = Duration::from_secs(60);
 /// How many keys the measured writes go to.
 const MEASURED: usize = 1000;
 
+/// The one column of the table.
+const SIDE: &str = "quorate";
 /// A snapshot each 8 MiB of the log, so that some are taken while writes are measured.
 const CONFIG: &str = "[consensus]\nsnapshot_log_bytes = \"8 MiB\"\n";
 
@@ -55,12 +58,8 @@ pub struct Line {
 /// When the harness itself fails, or something that was promised is not kept.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let mut cluster = Cluster::start_with(line.nodes, |index, options, folder| {
-        let (data, config) = (data_of(folder, index), folder.join("many.toml"));
-        std::fs::write(&config, CONFIG)?;
-        let pairs = [("--data-dir", data), ("--config", config)];
-        options.more =
-            pairs.map(|(flag, path)| [flag.to_owned(), path.display().to_string()]).concat();
-        Ok(())
+        options.keep_in(&data_of(folder, index));
+        options.configure(folder, CONFIG)
     })
     .await?;
     let before = resident(&cluster)?;
@@ -69,22 +68,29 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     };
     let start = Instant::now();
     fill(address, line).await?;
-    figures::figure(format!("{} keys written in {}", line.keys, text(start.elapsed())));
+    let mut table = Table::default();
+    table.add(
+        &format!("ms to write {} keys", line.keys),
+        SIDE,
+        start.elapsed().as_secs_f64() * 1e3,
+    );
     // Until logs are cut and buffers are given back.
     sleep(Duration::from_secs(5)).await;
     let after = resident(&cluster)?;
-    for (node, (before, after)) in before.iter().zip(&after).enumerate() {
-        let each = after.saturating_sub(*before) / line.keys.max(1) as u64;
-        let (before, after) = (before >> 20, after >> 20);
-        let node = node + 1;
-        figures::figure(format!("memory of n{node}: {each} bytes a key ({before} to {after} MiB)"));
+    for (before, after) in before.iter().zip(&after) {
+        table.add(
+            "bytes a key in each node",
+            SIDE,
+            after.saturating_sub(*before) as f64 / line.keys as f64,
+        );
     }
-    delays(&cluster, line).await?;
-    expire(&cluster, line).await?;
+    delays(&cluster, line, &mut table).await?;
+    expire(&cluster, &mut table).await?;
     for node in &mut cluster.nodes {
         node.process.signal(Signal::Kill)?;
     }
-    restart(&mut cluster, line).await?;
+    restart(&mut cluster, line, &mut table).await?;
+    table.print();
     Ok(ExitCode::SUCCESS)
 }
 
@@ -133,8 +139,8 @@ fn pair(number: usize, length: usize) -> (String, String) {
     (format!("key:{number:09}"), format!("{number:0length$}"))
 }
 
-/// One write after the other, each with the time at which it was sent.
-async fn write_for(address: SocketAddr, time: Duration) -> Outcome<Vec<(Instant, Duration)>> {
+/// Writes one key after the other, and returns the delays.
+async fn write_for(address: SocketAddr, time: Duration) -> Outcome<Vec<Duration>> {
     let mut client = Client::connect(address).await?;
     let end = Instant::now() + time;
     let mut delays = Vec::new();
@@ -145,13 +151,13 @@ async fn write_for(address: SocketAddr, time: Duration) -> Outcome<Vec<(Instant,
         if let Some(text) = reply.error_text() {
             return Err(Failure::new(text));
         }
-        delays.push((sent, sent.elapsed()));
+        delays.push(sent.elapsed());
     }
     Ok(delays)
 }
 
 /// Writes slowly, which moves no log to its limit, and then so much that snapshots are taken.
-async fn delays(cluster: &Cluster, line: &Line) -> Outcome {
+async fn delays(cluster: &Cluster, line: &Line, table: &mut Table) -> Outcome {
     let time = Duration::from_secs_f64(line.time);
     let leader = cluster.leader().await?;
     let Some(node) = cluster.nodes.get(leader) else { return Err(Failure::new("no leader")) };
@@ -163,20 +169,20 @@ async fn delays(cluster: &Cluster, line: &Line) -> Outcome {
     let under = writing.await.map_err(|error| Failure::new(error.to_string()))??;
     let taken = taking.await.map_err(|error| Failure::new(error.to_string()))??;
     seen?;
-    tell("without a snapshot", line.keys, calm.iter().map(|(_, delay)| *delay));
+    table.add_times("a write without a snapshot", SIDE, calm);
     if taken.is_empty() {
         figures::left_out(
             "the delay while a snapshot is taken, because none was; give more --time",
         );
     } else {
-        tell("while snapshots are taken", line.keys, under.iter().map(|(_, delay)| *delay));
-        figures::spread(&format!("time of a snapshot on disk, {} keys", line.keys), taken);
+        table.add_times("a write during snapshots", SIDE, under);
+        table.add_times("a snapshot on disk", SIDE, taken);
     }
     Ok(())
 }
 
 /// Lets as many keys as [`DUE`] expire at one moment while writes go on: nobody else may come to lead for that.
-async fn expire(cluster: &Cluster, line: &Line) -> Outcome {
+async fn expire(cluster: &Cluster, table: &mut Table) -> Outcome {
     let Some(node) = cluster.nodes.first() else { return Err(Failure::new("no node")) };
     let mut client = node.client().await?;
     let now = client.ask("TIME").await?;
@@ -208,16 +214,11 @@ async fn expire(cluster: &Cluster, line: &Line) -> Outcome {
     })
     .await?;
     let delays = writing.await.map_err(|error| Failure::new(error.to_string()))??;
-    tell(
-        "while 100000 others expire at one moment",
-        line.keys,
-        delays.into_iter().map(|(_, delay)| delay),
-    );
+    table.add_times(&format!("a write while {DUE} keys expire at once"), SIDE, delays);
     let after = term(cluster).await?;
     if after != before {
         return Err(Failure::new(format!("term {before} became {after} while {DUE} keys expired")));
     }
-    figures::figure(format!("{DUE} keys expired at one moment: the term stayed {after}"));
     Ok(())
 }
 
@@ -251,19 +252,6 @@ async fn snapshots(folder: &Path, time: Duration) -> Outcome<Vec<Duration>> {
     Ok(taken)
 }
 
-fn tell(when: &str, keys: usize, delays: impl Iterator<Item = Duration>) {
-    let mut delays: Vec<Duration> = delays.collect();
-    delays.sort_unstable();
-    let at = |share| quantile(&delays, share).map(text).unwrap_or_default();
-    let worst = delays.last().copied().map(text).unwrap_or_default();
-    figures::figure(format!(
-        "delay of a write {when}, {keys} keys: median {}, p99 {}, worst {worst}, of {}",
-        at(0.5),
-        at(0.99),
-        delays.len()
-    ));
-}
-
 /// Fills the log again and again.
 async fn load(node: &Node, time: Duration) -> Outcome {
     let end = Instant::now() + time;
@@ -276,15 +264,10 @@ async fn load(node: &Node, time: Duration) -> Outcome {
 }
 
 /// Starts all nodes from disk and reads some keys back.
-async fn restart(cluster: &mut Cluster, line: &Line) -> Outcome {
+async fn restart(cluster: &mut Cluster, line: &Line, table: &mut Table) -> Outcome {
     let start = Instant::now();
     cluster.start_again().await?;
-    figures::figure(format!(
-        "from the start of {} nodes with {} keys on disk until all serve: {}",
-        line.nodes,
-        line.keys,
-        text(start.elapsed())
-    ));
+    table.add("ms from the start until all serve", SIDE, start.elapsed().as_secs_f64() * 1e3);
     for node in &cluster.nodes {
         let mut client = node.client().await?;
         for number in [0, line.keys / 2, line.keys.saturating_sub(1)] {

@@ -1,4 +1,7 @@
-//! Benchmarks.
+//! `bench NAME`: what things cost, beside other servers where there are any. Each benchmark prints a [`crate::harness::table`].
+//!
+//! Owns the benchmarks that need a node inside a Rust program, or clients faster than Python's. The others are in the folder
+//! `bench/` beside `src/`. Invariant: a wrong result fails a run, and a slow one does not.
 
 pub mod driver;
 pub mod fanout;
@@ -6,3 +9,51 @@ pub mod loads;
 pub mod million;
 pub mod observers;
 pub mod requests;
+
+use std::ffi::OsString;
+use std::process::ExitCode;
+
+use crate::harness::failure::Outcome;
+use crate::harness::process::suite;
+
+/// The benchmarks.
+#[derive(Debug, clap::Subcommand)]
+#[command(
+    after_help = "In Python: throughput, cost, memory, packets, calls, durable, scripts, leaderboard, limits, \
+    streams, rdb, jobs, voters, distance. `bench compare` runs several, and `bench compare --help` lists their options."
+)]
+pub enum Bench {
+    /// Delivery to many listeners at three processes, beside redis-server and NATS
+    Fanout(fanout::Line),
+    /// Requests across processes beside redis-server, and how soon a dead responder is reported
+    Requests(requests::Line),
+    /// Matchmaking queries on one process, three nodes and a redis-server
+    Driver(driver::Line),
+    /// How long other clients wait while one has very much to do, beside redis-server
+    Loads(loads::Line),
+    /// Memory, snapshots and the start from disk with many keys
+    Million(million::Line),
+    /// What observers cost the leader, and how far behind they are
+    Observers(observers::Line),
+    /// One in Python
+    #[command(external_subcommand)]
+    Other(Vec<OsString>),
+}
+
+impl Bench {
+    /// Runs it.
+    ///
+    /// # Errors
+    /// When a result is wrong, or the servers do not start.
+    pub async fn run(&self) -> Outcome<ExitCode> {
+        match self {
+            Self::Fanout(line) => fanout::run(line).await,
+            Self::Requests(line) => requests::run(line).await,
+            Self::Driver(line) => driver::run(line).await,
+            Self::Loads(line) => loads::run(line).await,
+            Self::Million(line) => million::run(line).await,
+            Self::Observers(line) => observers::run(line).await,
+            Self::Other(words) => suite("bench", words),
+        }
+    }
+}

@@ -12,17 +12,17 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use quorate::Node;
 use quorate::command::{Command, Operation, Reply, Request};
 use quorate::node::Consistency;
+use quorate::{Config, Node};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use crate::harness::client::Client;
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::figures::{self, quantile, text};
+use crate::harness::figures;
 use crate::harness::process::{Cluster, FORM_DEADLINE, wait_for};
-use crate::scenario::bound::embed;
+use crate::harness::table::Table;
 
 /// Observers inside this process, which measure the lag.
 const PROBES_MAX: usize = 2;
@@ -56,20 +56,12 @@ struct Round {
     /// The leader's processor time for each write, and without what it takes when idle.
     whole: Duration,
     net: Duration,
-    /// Sorted.
     lags: Vec<Duration>,
-    told: String,
 }
 
 impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { observers, writes, whole, net, .. } = self;
-        write!(f, "{observers} observers, {writes} writes, the leader's processor time for each ")?;
-        write!(f, "{} us, {} us without idle", whole.as_micros(), net.as_micros())?;
-        if let (Some(half), Some(most)) = (quantile(&self.lags, 0.5), quantile(&self.lags, 0.99)) {
-            write!(f, ", lag median {}, p99 {}", text(half), text(most))?;
-        }
-        if self.told.is_empty() { Ok(()) } else { write!(f, ", /status: {}", self.told) }
+        write!(f, "{} observers, {} writes", self.observers, self.writes)
     }
 }
 
@@ -86,37 +78,14 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         measure(line, line.counts.get(at).copied().unwrap_or_default()).await
     })
     .await;
-    let mut base = None;
-    for count in &line.counts {
-        let side: Vec<&Round> =
-            rounds.passed.iter().filter(|round| round.observers == *count).collect();
-        let median = |field: fn(&Round) -> Duration| {
-            let mut times: Vec<Duration> = side.iter().map(|round| field(round)).collect();
-            times.sort_unstable();
-            quantile(&times, 0.5)
-        };
-        let (Some(whole), Some(net)) = (median(|round| round.whole), median(|round| round.net))
-        else {
-            continue;
-        };
-        let (base_whole, base_net) = *base.get_or_insert((whole, net));
-        figures::figure(format!(
-            "leader's processor time for each write with {count} observers: {} us, ratio {:.2}; \
-             without what it takes when idle {} us, ratio {:.2}",
-            whole.as_micros(),
-            whole.as_secs_f64() / base_whole.as_secs_f64(),
-            net.as_micros(),
-            net.as_secs_f64() / base_net.as_secs_f64(),
-        ));
-        let mut lags: Vec<Duration> = side.iter().flat_map(|round| &round.lags).copied().collect();
-        lags.sort_unstable();
-        if let (Some(half), Some(most)) = (quantile(&lags, 0.5), quantile(&lags, 0.99)) {
-            let (half, most, of) = (text(half), text(most), lags.len());
-            figures::figure(format!(
-                "observer lag with {count} observers: median {half}, p99 {most}, of {of}"
-            ));
-        }
+    let mut table = Table::default();
+    for Round { observers, whole, net, lags, .. } in rounds.passed {
+        let side = format!("{observers} observers");
+        table.add("the leader's processor µs a write", &side, whole.as_secs_f64() * 1e6);
+        table.add("the same, less what it takes when idle", &side, net.as_secs_f64() * 1e6);
+        table.add_times("lag", &side, lags);
     }
+    table.print();
     Ok(figures::exit(rounds.failed))
 }
 
@@ -126,14 +95,9 @@ async fn measure(line: &Line, observers: usize) -> Outcome<Round> {
     for _ in probes..observers {
         cluster.join().await?;
     }
-    let seeds: Vec<SocketAddr> = cluster.nodes.iter().take(3).map(|node| node.cluster).collect();
     let mut inside = Vec::new();
     for _ in 0..probes {
-        let config = embed::config(&seeds, &cluster.folder.path().join("secret"));
-        let node = Node::start(config).await.map_err(|error| Failure::new(error.to_string()))?;
-        let ready = tokio::time::timeout(FORM_DEADLINE, node.ready()).await;
-        ready.map_err(|_| Failure::new("an observer inside this process did not become ready"))?;
-        inside.push(node);
+        inside.push(cluster.join_inside(Config::default()).await?);
     }
     settled(&cluster, 3 + observers).await?;
     let round = measure_settled(line, &cluster, observers, &inside).await;
@@ -159,15 +123,14 @@ async fn measure_settled(
     let before = node.process.processor_time()?;
     let writes = write_steadily(node.resp, line.rate, time).await;
     let busy = node.process.processor_time()? - before;
-    let mut lags = lags.await.map_err(|error| Failure::new(error.to_string()))??;
+    let lags = lags.await.map_err(|error| Failure::new(error.to_string()))??;
     let writes = writes?;
     if cluster.leader().await? != leader {
         return Err(Failure::new("the leader has changed meanwhile"));
     }
-    lags.sort_unstable();
     let each = |time: Duration| time / u32::try_from(writes).unwrap_or(u32::MAX).max(1);
     let (whole, net) = (each(busy), each(busy.saturating_sub(idle)));
-    Ok(Round { observers, writes, whole, net, lags, told: told(cluster).await })
+    Ok(Round { observers, writes, whole, net, lags })
 }
 
 /// Waits until every node knows of all `count` and three vote.
@@ -263,12 +226,4 @@ async fn sees(probe: &Node, number: u64, since: Instant) -> Outcome<Duration> {
         }
         sleep(LOOK).await;
     }
-}
-
-/// What `/status` of the last observer tells about how far behind it is.
-async fn told(cluster: &Cluster) -> String {
-    let Some(node) = cluster.nodes.get(3..).and_then(<[_]>::last) else { return String::new() };
-    let Ok(status) = node.status().await else { return "no answer".into() };
-    let lag = status.pointer("/raft/lag");
-    lag.map_or_else(String::new, |lag| format!("lag of {} {lag}", node.id))
 }

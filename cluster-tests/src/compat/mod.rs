@@ -1,5 +1,63 @@
-//! Compatibility with Redis and its clients.
+//! `compat NAME`: does quorate work with what others have written for Redis?
+//!
+//! Owns the suites in Rust, which `cargo test` runs. Those that need Node.js or Python are in the folder `compat/` beside `src/`.
+//! Invariant: where it can, a suite also runs on redis-server, which proves the suite right.
 
 pub mod driver;
 pub mod presence;
 pub mod script;
+
+use std::ffi::OsString;
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use self::script::{Flavour, Target};
+use crate::harness::failure::Outcome;
+use crate::harness::figures;
+use crate::harness::process::suite;
+
+/// The suites.
+#[derive(Debug, clap::Subcommand)]
+#[command(
+    after_help = "With Node.js or Python: clients, discovery, colyseus, machines, socketio, programs, migration, page, install"
+)]
+pub enum Compat {
+    /// Runs script files against servers that already run
+    Script {
+        /// The addresses of the Redis ports, for connections A, B and so on
+        #[arg(long, required = true, value_delimiter = ',', value_name = "IP:PORT")]
+        address: Vec<SocketAddr>,
+        /// The servers are the reference
+        #[arg(long)]
+        redis: bool,
+        /// The script files
+        #[arg(required = true)]
+        files: Vec<PathBuf>,
+    },
+    /// One with Node.js or Python
+    #[command(external_subcommand)]
+    Other(Vec<OsString>),
+}
+
+impl Compat {
+    /// Runs it.
+    ///
+    /// # Errors
+    /// When a script cannot be read, or a suite cannot be started.
+    pub async fn run(&self) -> Outcome<ExitCode> {
+        let (address, redis, files) = match self {
+            Self::Script { address, redis, files } => (address, *redis, files),
+            Self::Other(words) => return suite("compat", words),
+        };
+        let flavour = if redis { Flavour::Redis } else { Flavour::Quorate };
+        let (target, mut failed) = (Target { flavour, nodes: address.clone(), first: 0 }, 0);
+        for file in files {
+            let name = file.display().to_string();
+            let steps = script::run(&script::load(file)?, &target).await;
+            let passed = steps.map(|count| figures::note(format!("{name}: {count} steps passed")));
+            failed += figures::failed(&name, passed);
+        }
+        Ok(figures::exit(failed))
+    }
+}

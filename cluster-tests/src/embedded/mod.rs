@@ -1,9 +1,8 @@
-//! A program with a node inside, which clients reach through the Rust interface instead of the Redis port.
+//! The one program with a node inside. Clients reach it through the Rust interface, as a game server does.
 //!
-//! Owns: starting the node from the command line that `quorate serve` takes, its `ready` line and its leave. Does not own: how an
-//! operation is executed (`port`). Invariant: seen from its process group it is a node like the others: the same addresses, the
-//! same signals, the same HTTP port.
-#![expect(clippy::print_stdout, reason = "the ready line is for the one that started this program")]
+//! It takes the command line of `quorate serve`, prints the same `ready` line, and then each event of its node. `port` has what
+//! clients can ask of it. Invariant: to the harness it is a node like the others, with the same addresses, signals and HTTP port.
+#![expect(clippy::print_stdout, reason = "the lines are for the one that started this program")]
 
 mod port;
 
@@ -83,11 +82,20 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let (id, cluster) = (node.id(), node.address());
     let (resp, shown) = (listener.local_addr()?, http.address());
     println!("ready node={id} cluster={cluster} resp={resp} http={shown}");
+    let watched = node.clone();
+    let printing = tokio::spawn(async move {
+        watched.ready().await;
+        let mut events = watched.events();
+        while let Some(event) = events.next().await {
+            println!("event: {event:?}");
+        }
+    });
     tokio::select! {
         never = port::serve(&node, &listener) => never?,
         why = node.stopped() => return Err(Failure::new(why)),
         _ = terminate.recv() => {}
     }
+    printing.abort();
     node.hand_over().await;
     drop(listener);
     node.leave().await;

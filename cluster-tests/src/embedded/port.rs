@@ -1,7 +1,7 @@
 //! The port of the program with a node inside: the words of a request become calls of the Rust interface.
 //!
 //! Owns: the small protocol (requests and replies in the frames of RESP3, one request at a time) and what each word calls:
-//! `Node::execute`, `Node::revision`, `Node::bound`, `Node::publish`, a subscriber. Does not own: judgement. Invariant: nothing
+//! `Node::execute`, `Node::revision`, `Node::bound`, `Node::publish`, a subscriber. `FANOUT` and `RESPOND` go to their benchmarks. Does not own: judgement. Invariant: nothing
 //! goes through the Redis port's own code.
 #![expect(clippy::wildcard_enum_match_arm, reason = "few of many kinds are meant, here and later")]
 
@@ -14,6 +14,8 @@ use quorate::time::Clock;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
+use crate::bench::fanout::inside::Program;
+use crate::bench::requests::peer;
 use crate::harness::failure::{Failure, Outcome};
 
 /// What the reply to `HELLO` says, so that clients know where they are.
@@ -24,7 +26,7 @@ pub(super) async fn serve(node: &Node, listener: &TcpListener) -> Outcome {
     loop {
         let (stream, _) = listener.accept().await?;
         stream.set_nodelay(true)?;
-        let guest = Guest { node: node.clone(), stream, is_bound: false, subscriber: None };
+        let guest = Guest::new(node, stream);
         // Whatever ends a connection, its client sees it.
         drop(tokio::spawn(async move { drop(guest.converse().await) }));
     }
@@ -35,6 +37,7 @@ struct Guest {
     stream: TcpStream,
     is_bound: bool,
     subscriber: Option<Subscriber>,
+    fanout: Program,
 }
 
 enum Came {
@@ -43,6 +46,11 @@ enum Came {
 }
 
 impl Guest {
+    fn new(node: &Node, stream: TcpStream) -> Self {
+        let (node, fanout) = (node.clone(), Program::new(node));
+        Self { node, stream, is_bound: false, subscriber: None, fanout }
+    }
+
     async fn converse(mut self) -> Outcome {
         let mut decoder = Decoder::new(Limits::default());
         decoder.set_authenticated(true);
@@ -99,6 +107,10 @@ impl Guest {
                 }
             }
             (b"SUBSCRIBE", [channel]) => self.subscribe(channel, &mut to).await,
+            (b"FANOUT", [order]) => {
+                answer(self.fanout.follow(&String::from_utf8_lossy(order)).await, &mut to);
+            }
+            (b"RESPOND", words) => answer(peer::start(&self.node, words).await, &mut to),
             (b"CAS", [key, from, value]) => match self.swap(key, from, value).await {
                 Ok(reply) => write(&reply, &mut to),
                 Err(text) => to.error(&text),
@@ -176,6 +188,13 @@ impl Guest {
             Reply::Array(_) => Reply::Integer(1),
             other => other,
         })
+    }
+}
+
+fn answer(outcome: Outcome<String>, to: &mut Encoder<'_>) {
+    match outcome {
+        Ok(text) => to.bulk(text.as_bytes()),
+        Err(failure) => to.error(&format!("ERR {failure}")),
     }
 }
 
@@ -259,7 +278,7 @@ mod tests {
         let listener = TcpListener::bind(("127.0.0.1", 0)).await.expect("a port");
         let address = listener.local_addr().expect("an address");
         let stream = TcpStream::connect(address).await.expect("a connection");
-        let mut guest = Guest { node: node.clone(), stream, is_bound: false, subscriber: None };
+        let mut guest = Guest::new(&node, stream);
         let request = |word: &'static str| [Bytes::from(word), Bytes::from("c")];
         let mut out = BytesMut::new();
         guest.answer(&request("SUBSCRIBE"), &mut out).await;

@@ -1,13 +1,13 @@
 //! The endpoints of nodes that come and go, and what is known of a write that was sent through one.
 //!
-//! Owns: where a node is reached, the effect of one write, times and their figures. Does not own: what is
+//! Owns: where a node is reached, and the effect of one write. Does not own: what is
 //! written. Invariant: a write counts as done only if its reply arrived, and as refused only if the reply promises that it
 //! had no effect; everything else is unknown.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 use crate::harness::chance::Chance;
 use crate::harness::client::{Arrival, Client, encode};
@@ -105,27 +105,6 @@ pub async fn attempt(client: &mut Client, arguments: &[&[u8]]) -> Effect {
     }
 }
 
-/// Checks that `key<n>` holds `n` for each of `numbers`.
-///
-/// # Errors
-/// When one does not.
-pub async fn check_keys(client: &mut Client, prefix: &str, numbers: &[u64]) -> Outcome {
-    for batch in numbers.chunks(500) {
-        let keys: Vec<String> = batch.iter().map(|number| format!("{prefix}{number}")).collect();
-        let mut command: Vec<&[u8]> = vec![b"MGET"];
-        command.extend(keys.iter().map(String::as_bytes));
-        let reply = client.call(&command).await?;
-        let values = reply.elements().ok_or_else(|| Failure::new(format!("MGET: {reply}")))?;
-        for (number, value) in batch.iter().zip(values) {
-            if *value != Reply::Bulk(number.to_string().into_bytes()) {
-                let text = format!("{prefix}{number} was acknowledged and is {value}");
-                return Err(Failure::new(text));
-            }
-        }
-    }
-    Ok(())
-}
-
 /// Reads a number; a key that is not there counts as 0.
 ///
 /// # Errors
@@ -137,23 +116,6 @@ pub async fn read_number(client: &mut Client, arguments: &[&[u8]]) -> Outcome<u6
     }
     let text = reply.bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
     text.and_then(|text| text.parse().ok()).ok_or_else(|| Failure::new(format!("read {reply}")))
-}
-
-/// Returns the longest time between two of `times` that follow each other, from the last one up to `from` on.
-#[must_use]
-pub fn longest_gap(times: &[Instant], from: Instant) -> Option<Duration> {
-    let mut times = times.to_vec();
-    times.sort_unstable();
-    let first = times.iter().rposition(|time| *time <= from)?;
-    let pairs = times.get(first..)?.windows(2);
-    pairs.filter_map(|pair| Some(*pair.last()? - *pair.first()?)).max()
-}
-
-/// Sorts `times` and returns the middle, the one that 99 of 100 do not exceed, and the longest.
-pub fn figures(times: &mut [Duration]) -> Option<[Duration; 3]> {
-    times.sort_unstable();
-    let last = times.len().checked_sub(1)?;
-    Some([*times.get(times.len() / 2)?, *times.get(last * 99 / 100)?, *times.get(last)?])
 }
 
 #[cfg(test)]
@@ -168,19 +130,6 @@ mod tests {
         assert!(matches!(error("CLUSTERDOWN this node has stopped"), Effect::Refused(_)));
         assert!(matches!(error("UNKNOWN"), Effect::Unknown(_)));
         assert!(matches!(error("ERR what"), Effect::Unknown(_)));
-    }
-
-    #[test]
-    fn the_gap_begins_with_the_last_write_before() {
-        let start = Instant::now();
-        let at = |ms: u64| start + Duration::from_millis(ms);
-        let times = [at(1400), at(0), at(500), at(990), at(1450)];
-        assert_eq!(longest_gap(&times, at(1000)), Some(Duration::from_millis(410)));
-        assert_eq!(longest_gap(&times, at(1400)), Some(Duration::from_millis(50)));
-        assert_eq!(longest_gap(&times[..1], at(1000)), None);
-        let mut times: Vec<Duration> = (0..=100).map(Duration::from_millis).collect();
-        assert_eq!(figures(&mut times), Some([50, 99, 100].map(Duration::from_millis)));
-        assert_eq!(figures(&mut []), None);
     }
 
     #[test]

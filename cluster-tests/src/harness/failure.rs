@@ -39,3 +39,11 @@ impl From<std::io::Error> for Failure {
 
 /// The result of a step that may fail a test.
 pub type Outcome<T = ()> = Result<T, Failure>;
+
+/// Fails with `text` unless the condition holds.
+///
+/// # Errors
+/// When it does not.
+pub fn ensure(holds: bool, text: impl FnOnce() -> String) -> Outcome {
+    if holds { Ok(()) } else { Err(Failure::new(text())) }
+}

@@ -1,220 +1,399 @@
-//! Writers that keep a cluster busy, and their record of what was promised to them.
+//! Clients that keep writing while nodes come and go, and the record of what was promised to them.
 //!
-//! Owns: the load, what each writer knows of its writes, reading it all back, the measure of a gap. Does not own:
-//! processes and what is done to them. Invariant: a write counts as acknowledged only if its reply arrived, and as
-//! refused only if the reply says that it had no effect; everything else is unknown and may have happened or not.
+//! Writer `i` sets each key `w<i>:<n>` to `n`, and increments `c<i>`. A roaming one also sets the register `r<i>` and increments
+//! `shared`. Does not own the nodes. Invariant: a write counts as acknowledged only if its reply arrived, and as refused only if
+//! the reply says that it had no effect. Every other write may have happened or not.
 
-use std::net::SocketAddr;
+use std::collections::BTreeSet;
+use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use tokio::task::JoinHandle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 
-use crate::harness::client::Client;
-use crate::harness::endpoint::{Effect, attempt};
-use crate::harness::failure::{Failure, Outcome};
-use crate::harness::reply::Reply;
+use super::chance::Chance;
+use super::client::Client;
+use super::endpoint::{Effect, Endpoint, another, attempt, read_number};
+use super::failure::{Failure, Outcome, ensure};
+use super::process::wait_for;
+use super::reply::Reply;
 
-/// Sorts `times` and returns the middle and the longest.
-pub fn median_and_worst(times: &mut [Duration]) -> Option<(Duration, Duration)> {
-    times.sort_unstable();
-    Some((*times.get(times.len() / 2)?, *times.last()?))
+/// The pause before a client tries again, and between two turns of a roaming one, which keeps the log of a long run small.
+const PAUSE: Duration = Duration::from_millis(10);
+/// How long nodes may take to accept writes again after a fault.
+const RECOVERY_DEADLINE: Duration = Duration::from_secs(30);
+
+/// What a client does when its connection ends.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Style {
+    /// It connects to the same node again.
+    Staying,
+    /// It moves to another node. Nodes only leave on purpose, so a command without a reply must have had no effect.
+    Planned,
+    /// It moves to another node, and now and then reads its numbers at a third.
+    Roaming,
 }
 
-/// What one writer knows of its writes: key `w<id>:<n>` holds `n`, and `c<id>` counts.
+/// What one writer knows.
 #[derive(Debug, Clone, Default)]
 pub struct Record {
-    /// The writer, by which its keys are named.
+    /// The number in the names of its keys.
     pub id: usize,
-    /// The place of the node that it wrote to.
-    pub node: usize,
-    /// The keys whose writes were acknowledged, with the time of that.
+    /// The node that it wrote to last.
+    pub slot: usize,
+    /// The keys whose writes were acknowledged, and when.
     pub acknowledged: Vec<(u64, Instant)>,
-    /// The keys whose writes may have happened or not.
-    pub unknown: Vec<u64>,
-    /// How many increments were acknowledged.
-    pub counted: u64,
-    /// How many increments may have happened or not.
-    pub uncounted: u64,
-    /// When anything was acknowledged.
+    /// When any write was acknowledged.
     pub times: Vec<Instant>,
-}
-
-/// What was promised to all writers together.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct Total {
-    /// How many writes were acknowledged.
-    pub acknowledged: usize,
-    /// How many may have happened or not.
-    pub unknown: usize,
-}
-
-/// Adds up what `records` say.
-#[must_use]
-pub fn total(records: &[Record]) -> Total {
-    let uncounted: u64 = records.iter().map(|record| record.uncounted).sum();
-    Total {
-        acknowledged: records.iter().map(|record| record.times.len()).sum(),
-        unknown: records.iter().map(|record| record.unknown.len()).sum::<usize>()
-            + usize::try_from(uncounted).unwrap_or(usize::MAX),
-    }
+    /// The first error reply, or the first command that was not answered in time.
+    pub error: Option<String>,
+    /// How often a connection ended or could not be made.
+    pub cuts: usize,
+    /// The keys that may be there or not.
+    unknown: Vec<u64>,
+    /// The keys that must not be there.
+    unread: Vec<u64>,
+    counted: u64,
+    /// How many increments may have happened or not.
+    uncounted: u64,
+    register: u64,
+    /// Writes to the register that may still take effect, even after a later one.
+    register_unknown: Vec<u64>,
+    /// The replies to increments of the shared counter.
+    shared: Vec<u64>,
+    /// The first reply that contradicted the earlier ones.
+    contradiction: Option<String>,
 }
 
 /// Writers under way.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub struct Writers {
     stop: Arc<AtomicBool>,
-    tasks: Vec<JoinHandle<Record>>,
+    /// How many writers have had a write acknowledged.
+    served: Arc<AtomicUsize>,
+    tasks: JoinSet<Record>,
 }
 
 impl Writers {
-    /// Starts `each` writers at each of the addresses, named from `first_id` on.
+    /// Starts `each` staying writers at each endpoint, numbered from `first_id`.
     #[must_use]
-    pub fn start(addresses: &[SocketAddr], each: usize, first_id: usize) -> Self {
-        let stop = Arc::new(AtomicBool::new(false));
-        let mut tasks = Vec::new();
-        for (node, address) in addresses.iter().enumerate() {
-            for _ in 0..each {
-                let id = first_id + tasks.len();
-                tasks.push(tokio::spawn(write(id, node, *address, Arc::clone(&stop))));
-            }
+    pub fn at(endpoints: &[Endpoint], each: usize, first_id: usize) -> Self {
+        let mut writers = Self::default();
+        for endpoint in endpoints.iter().cycle().take(each * endpoints.len()) {
+            let (_, only) = watch::channel(vec![endpoint.clone()]);
+            writers.add(first_id + writers.tasks.len(), Style::Staying, only, Chance::new(None));
         }
-        Self { stop, tasks }
+        writers
+    }
+
+    /// Starts `count` writers that choose among the endpoints that are open.
+    #[must_use]
+    pub fn moving(
+        style: Style,
+        count: usize,
+        endpoints: &watch::Receiver<Vec<Endpoint>>,
+        chance: &mut Chance,
+    ) -> Self {
+        let mut writers = Self::default();
+        (0..count).for_each(|id| writers.add(id, style, endpoints.clone(), chance.branch()));
+        writers
+    }
+
+    fn add(
+        &mut self,
+        id: usize,
+        style: Style,
+        endpoints: watch::Receiver<Vec<Endpoint>>,
+        chance: Chance,
+    ) {
+        let writer =
+            Writer { record: Record { id, ..Record::default() }, style, endpoints, chance };
+        self.tasks.spawn(writer.run(Arc::clone(&self.stop), Arc::clone(&self.served)));
+    }
+
+    /// Waits until each writer has had a write acknowledged.
+    ///
+    /// # Errors
+    /// When one has not within 30 seconds.
+    pub async fn are_served(&self) -> Outcome {
+        wait_for("a first write of each client", RECOVERY_DEADLINE, || async {
+            let served = self.served.load(Ordering::Relaxed);
+            ensure(served == self.tasks.len(), || format!("{served} of {}", self.tasks.len()))
+        })
+        .await
     }
 
     /// Ends the load and returns what the writers know.
+    pub async fn finish(self) -> Vec<Record> {
+        self.stop.store(true, Ordering::Relaxed);
+        self.tasks.join_all().await
+    }
+}
+
+struct Writer {
+    record: Record,
+    style: Style,
+    endpoints: watch::Receiver<Vec<Endpoint>>,
+    chance: Chance,
+}
+
+/// What became of one write.
+enum Written {
+    Yes(Reply),
+    No,
+    Perhaps,
+}
+
+impl Writer {
+    async fn run(mut self, stop: Arc<AtomicBool>, served: Arc<AtomicUsize>) -> Record {
+        let (mut client, mut number) = (None, 0_u64);
+        while !stop.load(Ordering::Relaxed) {
+            if client.is_none() {
+                let Some((slot, opened)) = self.connect().await else {
+                    self.record.cuts += 1;
+                    sleep(PAUSE).await;
+                    continue;
+                };
+                (self.record.slot, client) = (slot, Some(opened));
+            }
+            number += 1;
+            let is_first = self.record.times.is_empty();
+            self.write_key_and_counter(&mut client, number).await;
+            if is_first && !self.record.times.is_empty() {
+                served.fetch_add(1, Ordering::Relaxed);
+            }
+            if self.style == Style::Roaming {
+                self.write_register_and_shared(&mut client, number).await;
+                if number.is_multiple_of(10) {
+                    self.read_elsewhere().await;
+                }
+                sleep(PAUSE).await;
+            }
+        }
+        self.record
+    }
+
+    /// Connects to another node than the last, if there is one.
+    async fn connect(&mut self) -> Option<(usize, Client)> {
+        let endpoint = another(&self.endpoints.borrow(), Some(self.record.slot), &mut self.chance)?;
+        Some((endpoint.slot, endpoint.open().await.ok()?))
+    }
+
+    /// Sends one write. Closes the connection if its outcome is unknown.
+    async fn write(&mut self, client: &mut Option<Client>, line: &str) -> Written {
+        let Some(open) = client else { return Written::No };
+        let words: Vec<&[u8]> = line.split(' ').map(str::as_bytes).collect();
+        let (written, text) = match attempt(open, &words).await {
+            Effect::Done(reply) => {
+                self.record.times.push(Instant::now());
+                return Written::Yes(reply);
+            }
+            Effect::Cut => {
+                (*client, self.record.cuts) = (None, self.record.cuts + 1);
+                return if self.style == Style::Planned { Written::No } else { Written::Perhaps };
+            }
+            Effect::Refused(text) => {
+                sleep(PAUSE / 2).await;
+                (Written::No, text)
+            }
+            Effect::Unknown(text) => {
+                *client = None;
+                (Written::Perhaps, text)
+            }
+        };
+        self.record.error.get_or_insert(format!("{line} at n{}: {text}", self.record.slot));
+        written
+    }
+
+    async fn write_key_and_counter(&mut self, client: &mut Option<Client>, number: u64) {
+        let id = self.record.id;
+        match self.write(client, &format!("SET w{id}:{number} {number}")).await {
+            Written::Yes(_) => self.record.acknowledged.push((number, Instant::now())),
+            Written::No => self.record.unread.push(number),
+            Written::Perhaps => self.record.unknown.push(number),
+        }
+        match self.write(client, &format!("INCR c{id}")).await {
+            Written::Yes(reply) => {
+                self.record.counted += 1;
+                let checked = self.record.check_counter(number_in(&reply), 0);
+                self.record.note(checked);
+            }
+            Written::No => {}
+            Written::Perhaps => self.record.uncounted += 1,
+        }
+    }
+
+    async fn write_register_and_shared(&mut self, client: &mut Option<Client>, number: u64) {
+        match self.write(client, &format!("SET r{} {number}", self.record.id)).await {
+            Written::Yes(_) => self.record.register = number,
+            Written::No => {}
+            Written::Perhaps => self.record.register_unknown.push(number),
+        }
+        if let Written::Yes(reply) = self.write(client, "INCR shared").await {
+            self.record.shared.push(number_in(&reply));
+        }
+    }
+
+    /// Reads counter and register at another node. A read that fails shows nothing.
+    async fn read_elsewhere(&mut self) {
+        let Some((slot, mut client)) = self.connect().await else { return };
+        if let Ok(numbers) = self.record.read_numbers(&mut client).await {
+            let checked = self.record.check_numbers(numbers, 0);
+            self.record.note(checked.map_err(|failure| failure.during(format!("read at n{slot}"))));
+        }
+    }
+}
+
+fn number_in(reply: &Reply) -> u64 {
+    reply.integer().and_then(|number| u64::try_from(number).ok()).unwrap_or(0)
+}
+
+impl Record {
+    fn note(&mut self, checked: Outcome) {
+        if let Err(failure) = checked {
+            self.contradiction.get_or_insert(failure.to_string());
+        }
+    }
+
+    fn check_counter(&self, found: u64, missing: u64) -> Outcome {
+        let (low, high) = (self.counted.saturating_sub(missing), self.counted + self.uncounted);
+        let text = || format!("c{} is {found}, but {low} to {high} increments happened", self.id);
+        ensure((low..=high).contains(&found), text)
+    }
+
+    fn check_numbers(&self, [counter, register]: [u64; 2], missing: u64) -> Outcome {
+        self.check_counter(counter, missing)?;
+        let Self { id, register: last, register_unknown: unknown, .. } = self;
+        let text = || format!("r{id} is {register}, not {last} or one of {unknown:?}");
+        ensure(register == *last || unknown.contains(&register), text)
+    }
+
+    async fn read_numbers(&self, client: &mut Client) -> Outcome<[u64; 2]> {
+        let counter = read_number(client, &[b"GET", format!("c{}", self.id).as_bytes()]).await?;
+        Ok([counter, read_number(client, &[b"GET", format!("r{}", self.id).as_bytes()]).await?])
+    }
+
+    /// Reads this writer's counter and register. `missing` increments may be lost.
     ///
     /// # Errors
-    /// When a writer broke.
-    pub async fn finish(self) -> Outcome<Vec<Record>> {
-        self.stop.store(true, Ordering::Relaxed);
-        let mut records = Vec::new();
-        for task in self.tasks {
-            let record = task.await;
-            records.push(record.map_err(|error| Failure::new(format!("a writer broke: {error}")))?);
+    /// When one is out of bounds.
+    pub async fn count(&self, client: &mut Client, missing: usize) -> Outcome {
+        self.check_numbers(self.read_numbers(client).await?, missing as u64)
+    }
+
+    /// Reads this writer's keys, and returns the acknowledged ones that are not there.
+    ///
+    /// # Errors
+    /// When a value is wrong, or a write that had no effect is there.
+    pub async fn lost(&self, client: &mut Client) -> Outcome<Vec<(u64, Instant)>> {
+        let known = self.acknowledged.iter().map(|(number, time)| (*number, Some(*time)));
+        let others = self.unknown.iter().chain(&self.unread).map(|number| (*number, None));
+        let mut lost = Vec::new();
+        for batch in known.chain(others).collect::<Vec<_>>().chunks(500) {
+            let keys = batch.iter().map(|(number, _)| format!(" w{}:{number}", self.id));
+            let reply = client.ask(&format!("MGET{}", keys.collect::<String>())).await?;
+            let values = reply.elements().ok_or_else(|| Failure::new(format!("MGET: {reply}")))?;
+            for ((number, time), value) in batch.iter().zip(values) {
+                if *value == Reply::NilBulk {
+                    lost.extend(time.map(|time| (*number, time)));
+                    continue;
+                }
+                let text = || format!("w{}:{number} is {value}", self.id);
+                ensure(value.bytes() == Some(number.to_string().as_bytes()), text)?;
+                let text = || format!("{}, but it was refused or got no reply", text());
+                ensure(self.unread.binary_search(number).is_err(), text)?;
+            }
         }
-        Ok(records)
+        Ok(lost)
     }
 }
 
-/// Writes until told to stop, one write after the other: a key of its own, then a count.
-async fn write(id: usize, node: usize, address: SocketAddr, stop: Arc<AtomicBool>) -> Record {
-    let mut record = Record { id, node, ..Record::default() };
-    let mut client = Client::connect(address).await.ok();
-    let (counter, mut number) = (format!("c{id}"), 0_u64);
-    while !stop.load(Ordering::Relaxed) {
-        let Some(open) = &mut client else {
-            // The node is dead, or it has closed the connection; only the latter can be mended.
-            sleep(Duration::from_millis(10)).await;
-            client = Client::connect(address).await.ok();
-            continue;
-        };
-        number += 1;
-        let (key, value) = (format!("w{id}:{number}"), number.to_string());
-        match attempt(open, &[b"SET", key.as_bytes(), value.as_bytes()]).await {
-            Effect::Done(_) => {
-                record.acknowledged.push((number, Instant::now()));
-                record.times.push(Instant::now());
-            }
-            Effect::Refused(_) => sleep(Duration::from_millis(5)).await,
-            Effect::Unknown(_) | Effect::Cut => {
-                record.unknown.push(number);
-                client = None;
-                continue;
-            }
-        }
-        match attempt(open, &[b"INCR", counter.as_bytes()]).await {
-            Effect::Done(_) => {
-                record.counted += 1;
-                record.times.push(Instant::now());
-            }
-            Effect::Refused(_) => sleep(Duration::from_millis(5)).await,
-            Effect::Unknown(_) | Effect::Cut => {
-                record.uncounted += 1;
-                client = None;
-            }
-        }
-    }
-    record
-}
-
-/// Returns the longest time between two acknowledged writes at `node`, from the last one before the kill on.
+/// Says how many writes were acknowledged, and how many may have happened or not.
 #[must_use]
-pub fn gap(records: &[Record], node: usize, killed_at: Instant) -> Option<Duration> {
-    let here = records.iter().filter(|record| record.node == node);
+pub fn summary(records: &[Record]) -> String {
+    let acknowledged: usize = records.iter().map(|record| record.times.len()).sum();
+    let unknown = |record: &Record| record.unknown.len() as u64 + record.uncounted;
+    let unknown: u64 = records.iter().map(unknown).sum();
+    format!("{acknowledged} writes acknowledged, {unknown} unknown")
+}
+
+/// Returns the longest time between two acknowledged writes at a node, from the last one before `from` on.
+#[must_use]
+pub fn gap(records: &[Record], slot: usize, from: Instant) -> Option<Duration> {
+    let here = records.iter().filter(|record| record.slot == slot);
     let mut times: Vec<Instant> = here.flat_map(|record| record.times.iter().copied()).collect();
     times.sort_unstable();
-    let first = times.iter().rposition(|time| *time <= killed_at)?;
-    let gaps = times.get(first..)?.windows(2);
-    gaps.filter_map(|pair| Some(*pair.last()? - *pair.first()?)).max()
+    let first = times.iter().rposition(|time| *time <= from)?;
+    times[first..].windows(2).map(|pair| pair[1] - pair[0]).max()
 }
 
-/// Reads back at `address` what all writers have written.
+/// Reads everything back at each endpoint. Writes that were acknowledged within `spared` may be lost; returns how many are.
 ///
 /// # Errors
-/// When an acknowledged write is missing, a value is wrong, or a counter is out of bounds.
-pub async fn check(address: SocketAddr, records: &[Record]) -> Outcome {
-    for record in records {
-        let lost = lost(address, record).await;
-        let place = format!("writer {}, read at {address}", record.id);
-        let lost = lost.map_err(|failure| failure.during(&place))?;
-        if let Some((number, _)) = lost.first() {
-            let text = format!("w{}:{number} was acknowledged and is not there", record.id);
-            return Err(
-                Failure::new(format!("{text}, nor are {} more", lost.len() - 1)).during(&place)
-            );
-        }
-        count(address, record, 0).await.map_err(|failure| failure.during(&place))?;
+/// When any other write is lost, a value is wrong, or replies contradict each other.
+pub async fn check(
+    endpoints: &[Endpoint],
+    records: &[Record],
+    spared: Option<Range<Instant>>,
+) -> Outcome<usize> {
+    let is_spared = |time: &Instant| spared.as_ref().is_some_and(|spared| spared.contains(time));
+    // A counter that may lose increments may also go back.
+    if spared.is_none() {
+        let first = records.iter().find_map(|record| record.contradiction.as_ref());
+        first.map_or(Ok(()), |text| Err(Failure::new(text)))?;
+    }
+    let highest = highest_shared(records)?;
+    let mut most_lost = 0;
+    for endpoint in endpoints {
+        let read = async {
+            let (mut client, mut count) = (endpoint.open().await?, 0);
+            for record in records {
+                let lost = record.lost(&mut client).await?;
+                if let Some((number, _)) = lost.iter().find(|(_, time)| !is_spared(time)) {
+                    let text = format!("w{}:{number} was acknowledged and is lost", record.id);
+                    return Err(Failure::new(text));
+                }
+                count += lost.len();
+                let missing = record.times.iter().filter(|time| is_spared(time)).count();
+                record.count(&mut client, missing).await?;
+            }
+            let shared = read_number(&mut client, &[b"GET", b"shared"]).await?;
+            ensure(shared >= highest, || {
+                format!("shared is {shared}, after a reply of {highest}")
+            })?;
+            Ok(count)
+        };
+        let count = read.await.map_err(|it: Failure| it.during(format!("n{}", endpoint.slot)))?;
+        most_lost = most_lost.max(count);
+    }
+    Ok(most_lost)
+}
+
+/// Returns the highest reply of the shared counter. Fails if a reply was given twice, as two leaders would do.
+fn highest_shared(records: &[Record]) -> Outcome<u64> {
+    let mut given = BTreeSet::new();
+    for count in records.iter().flat_map(|record| &record.shared) {
+        ensure(given.insert(*count), || format!("two increments of shared got {count}"))?;
+    }
+    Ok(given.last().copied().unwrap_or(0))
+}
+
+/// Waits until each endpoint has accepted a new write.
+///
+/// # Errors
+/// When one has not within 30 seconds.
+pub async fn recover(endpoints: &[Endpoint]) -> Outcome {
+    for endpoint in endpoints {
+        wait_for(&format!("a write at n{}", endpoint.slot), RECOVERY_DEADLINE, || async {
+            let reply = endpoint.open().await?.ask("SET recovered 1").await?;
+            ensure(reply.error_text().is_none(), || reply.to_string())
+        })
+        .await?;
     }
     Ok(())
-}
-
-/// Returns the acknowledged writes of one writer that are not there.
-///
-/// # Errors
-/// When a value is there and wrong, also one whose outcome was unknown, or the node does not answer.
-pub async fn lost(address: SocketAddr, record: &Record) -> Outcome<Vec<(u64, Instant)>> {
-    let mut client = Client::connect(address).await?;
-    let known = record.acknowledged.iter().map(|(number, time)| (*number, Some(*time)));
-    let unknown = record.unknown.iter().map(|number| (*number, None));
-    let all: Vec<(u64, Option<Instant>)> = known.chain(unknown).collect();
-    let mut lost = Vec::new();
-    for batch in all.chunks(500) {
-        let keys: Vec<String> =
-            batch.iter().map(|(number, _)| format!("w{}:{number}", record.id)).collect();
-        let mut command: Vec<&[u8]> = vec![b"MGET"];
-        command.extend(keys.iter().map(String::as_bytes));
-        let reply = client.call(&command).await?;
-        let values = reply.elements().ok_or_else(|| Failure::new(format!("MGET: {reply}")))?;
-        for ((number, time), value) in batch.iter().zip(values) {
-            if *value == Reply::NilBulk {
-                lost.extend(time.map(|time| (*number, time)));
-            } else if *value != Reply::Bulk(number.to_string().into_bytes()) {
-                return Err(Failure::new(format!("w{}:{number} is {value}", record.id)));
-            }
-        }
-    }
-    Ok(lost)
-}
-
-/// Reads one writer's counter, from which `missing` increments may have been lost.
-///
-/// # Errors
-/// When it is out of bounds.
-pub async fn count(address: SocketAddr, record: &Record, missing: u64) -> Outcome {
-    let mut client = Client::connect(address).await?;
-    let reply = client.ask(&format!("GET c{}", record.id)).await?;
-    let text = reply.bytes().map(|bytes| String::from_utf8_lossy(bytes).into_owned());
-    let counted: u64 = text.and_then(|text| text.parse().ok()).unwrap_or(0);
-    let bounds = record.counted.saturating_sub(missing)..=record.counted + record.uncounted;
-    if bounds.contains(&counted) {
-        return Ok(());
-    }
-    let (low, high) = bounds.into_inner();
-    let text = format!("c{} is {counted}, but {low} to {high} increments happened", record.id);
-    Err(Failure::new(text))
 }
 
 #[cfg(test)]
@@ -222,29 +401,35 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_gap_begins_with_the_last_write_before_the_kill() {
+    fn the_gap_begins_with_the_last_write_before_the_fault() {
         let start = Instant::now();
         let at = |ms: u64| start + Duration::from_millis(ms);
-        let record = |node, times: &[u64]| Record {
-            node,
+        let record = |slot, times: &[u64]| Record {
+            slot,
             times: times.iter().map(|ms| at(*ms)).collect(),
             ..Record::default()
         };
         let records =
-            [record(0, &[0, 500, 990, 1400]), record(0, &[1450]), record(1, &[995, 1100])];
-        assert_eq!(gap(&records, 0, at(1000)), Some(Duration::from_millis(410)));
-        assert_eq!(gap(&records, 1, at(1000)), Some(Duration::from_millis(105)));
-        assert_eq!(gap(&records, 2, at(1000)), None);
-        let mut gaps = [3, 1, 2].map(Duration::from_secs);
-        let sorted = (Duration::from_secs(2), Duration::from_secs(3));
-        assert_eq!(median_and_worst(&mut gaps), Some(sorted));
+            [record(1, &[0, 500, 990, 1400]), record(1, &[1450]), record(2, &[995, 1100])];
+        assert_eq!(gap(&records, 1, at(1000)), Some(Duration::from_millis(410)));
+        assert_eq!(gap(&records, 2, at(1000)), Some(Duration::from_millis(105)));
+        assert_eq!(gap(&records, 3, at(1000)), None);
     }
 
     #[test]
-    fn unknown_increments_count_as_unknown_writes() {
-        let now = Instant::now();
-        let one = Record { times: vec![now; 3], unknown: vec![4], ..Record::default() };
-        let two = Record { times: vec![now; 2], uncounted: 2, ..Record::default() };
-        assert_eq!(total(&[one, two]), Total { acknowledged: 5, unknown: 3 });
+    fn numbers_lie_between_what_was_acknowledged_and_what_was_tried() {
+        let (register, register_unknown) = (9, vec![4]);
+        let record =
+            Record { counted: 3, uncounted: 2, register, register_unknown, ..Record::default() };
+        let holds = |numbers, missing| record.check_numbers(numbers, missing).is_ok();
+        assert!(holds([3, 9], 0) && holds([5, 4], 0) && holds([2, 9], 1));
+        assert!(!holds([2, 9], 0) && !holds([6, 9], 0) && !holds([3, 8], 0));
+    }
+
+    #[test]
+    fn the_same_reply_to_two_increments_is_found() {
+        let record = |shared: &[u64]| Record { shared: shared.to_vec(), ..Record::default() };
+        assert_eq!(highest_shared(&[record(&[1, 3]), record(&[2, 4])]), Ok(4));
+        assert!(highest_shared(&[record(&[1, 3]), record(&[2, 3])]).is_err());
     }
 }

@@ -17,4 +17,5 @@ pub mod pace;
 pub mod process;
 pub mod reply;
 pub mod sampler;
+pub mod table;
 pub mod whole;

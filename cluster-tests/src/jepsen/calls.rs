@@ -26,7 +26,9 @@ pub(super) fn request(key: &str, call: &Call) -> Option<Words> {
         Call::FieldGet(field) => words(&["HGET", key, &field.to_string()]),
         Call::FieldDelete(field) => words(&["HDEL", key, &field.to_string()]),
         Call::Fields | Call::BoundFields => words(&["HGETALL", key]),
+        Call::Increment(by) if is_field(key) => words(&["HINCRBY", key, "count", &by.to_string()]),
         Call::Increment(by) => words(&["INCRBY", key, &by.to_string()]),
+        Call::Count if is_field(key) => words(&["HGET", key, "count"]),
         Call::Count => words(&["GET", key]),
         Call::Append(value) => words(&["RPUSH", key, &number(value)]),
         Call::Range => words(&["LRANGE", key, "0", "-1"]),
@@ -36,6 +38,11 @@ pub(super) fn request(key: &str, call: &Call) -> Option<Words> {
         Call::Persist => words(&["PERSIST", key]),
         Call::Publish { .. } => return None,
     })
+}
+
+/// Every second counter is a field of a hash.
+fn is_field(key: &str) -> bool {
+    key.ends_with(['1', '3', '5', '7', '9'])
 }
 
 /// What a reply means.

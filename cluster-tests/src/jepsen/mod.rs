@@ -10,10 +10,12 @@
 //!  │      ├─ subscribers ─┘
 //!  │      └─ janitor ─────── judges keys that have seen enough, and deletes them
 //!  ├─ nemesis ── faults      scene ── leaders, processes, a line every five seconds
-//!  └─ finals ── last reads and messages at every node
+//!  ├─ finals ── last reads and messages at every node
+//!  └─ audit ─── the logs on the disks
 //! ```
 
 mod all;
+mod audit;
 mod book;
 mod calls;
 mod finals;
@@ -39,6 +41,7 @@ use self::verdict::End;
 pub use self::workload::Workload;
 use crate::harness::failure::Outcome;
 use crate::harness::network::{self, Entered};
+use crate::harness::process::until_signal;
 
 /// The command line.
 #[derive(Debug, Clone, clap::Args)]
@@ -72,8 +75,11 @@ pub struct Line {
     #[arg(long)]
     allow_missing: bool,
     /// Do without disks
-    #[arg(long)]
+    #[arg(long, alias = "no-disk")]
     in_memory: bool,
+    /// Keep the whole log, and check at the end that no request changed a counter twice; not for families that fill a disk
+    #[arg(long, conflicts_with = "all")]
+    audit_logs: bool,
     /// Let all nodes be `quorate serve`, and none a program with a node inside
     #[arg(long)]
     no_embedded: bool,
@@ -132,6 +138,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         out: line.out.clone(),
         is_soak: false,
         is_brief: line.brief,
+        audits_logs: line.audit_logs,
     };
     enter(&setup, line.no_network, line.allow_missing).await
 }
@@ -154,6 +161,7 @@ pub async fn soak(line: &SoakLine) -> Outcome<ExitCode> {
         out: line.out.clone(),
         is_soak: true,
         is_brief: false,
+        audits_logs: false,
     };
     enter(&setup, false, false).await
 }
@@ -170,24 +178,13 @@ async fn enter(setup: &Setup, no_network: bool, allow_missing: bool) -> Outcome<
         }
     };
     let running = run::run(setup, network, missing.as_deref());
-    let Some(report) = unless_told_to_stop(running).await? else {
+    let Ok(report) = until_signal(async { Ok(running.await) }).await else {
         return Ok(End::Rejected.code());
     };
+    let report = report?;
     for text in &report.lines {
         println!("{text}");
     }
     let is_allowed = report.end == End::LeftOut && allow_missing;
     Ok(if is_allowed { ExitCode::SUCCESS } else { report.end.code() })
-}
-
-/// Does `work`; a signal drops it, and with it all processes that it has started.
-async fn unless_told_to_stop<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<Option<T>> {
-    use tokio::signal::unix::{SignalKind, signal};
-    let mut terminate = signal(SignalKind::terminate())?;
-    tokio::select! {
-        done = work => return done.map(Some),
-        _ = tokio::signal::ctrl_c() => println!("interrupted"),
-        _ = terminate.recv() => println!("terminated"),
-    }
-    Ok(None)
 }

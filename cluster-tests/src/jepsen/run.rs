@@ -13,7 +13,6 @@ use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
 use super::book::Book;
-use super::finals;
 use super::janitor::Bench;
 use super::load::{Load, Wanted};
 use super::nemesis::{Abilities, Family, Fault, Field, Installed, Nemesis};
@@ -21,6 +20,7 @@ use super::samples::{self, Samples};
 use super::scene;
 use super::verdict::{End, Sum};
 use super::workload::Workload;
+use super::{audit, finals};
 use crate::check::history::{Head, Installation, Line};
 use crate::check::report::{self, About, Judgement};
 use crate::harness::chance::Chance;
@@ -36,7 +36,7 @@ const SETTLE_DEADLINE: Duration = Duration::from_secs(90);
 const CONFIG: &str = "[cluster]\nvoters_target = {nodes}\n\n[consensus]\nsnapshot_log_bytes = \"256 KiB\"\n\n\
      [node]\nhost = \"host-{slot}\"\n";
 /// The word that the command line of the program with a node inside begins with.
-const EMBEDDED: &str = "jepsen-node";
+const EMBEDDED: &str = "embedded";
 
 /// What is to be run.
 #[derive(Debug, Clone)]
@@ -54,6 +54,8 @@ pub(super) struct Setup {
     pub(super) is_soak: bool,
     /// Whether one kind of the family's faults is enough.
     pub(super) is_brief: bool,
+    /// Whether the nodes keep their whole log, which is read at the end.
+    pub(super) audits_logs: bool,
 }
 
 /// What a run came to.
@@ -82,6 +84,7 @@ pub(super) async fn run(
     let folder = folder(setup, &chance);
     std::fs::create_dir_all(&folder)?;
     let config = CONFIG.replace("{nodes}", &setup.nodes.to_string());
+    let config = if setup.audits_logs { config.replace("256 KiB", "2 GiB") } else { config };
     let group = Group::new(Plan { network, durable: setup.is_durable, config })?;
     let slots: Vec<usize> = (1..=setup.nodes).collect();
     let rng_seed = chance.rng_seed();
@@ -179,6 +182,11 @@ impl Run<'_> {
         match sampling.await {
             Ok(samples) => self.samples = samples,
             Err(error) => self.reasons.push(format!("the samples broke: {error}")),
+        }
+        if self.setup.audits_logs
+            && let Err(failure) = audit::logs(&mut self.field.group, &book.live_keys()).await
+        {
+            self.reasons.push(format!("the audit of the logs: {failure}"));
         }
         for key in book.live_keys() {
             match Workload::of(&key) {

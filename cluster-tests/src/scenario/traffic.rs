@@ -62,10 +62,7 @@ pub async fn run(line: &Line, network: Option<Network>) -> Outcome {
     }
     let mut group = Group::new(Plan { network, ..Plan::default() })?;
     let result = phases(line, &mut group).await;
-    if result.is_err() {
-        figures::note(format!("logs are kept in {}", group.keep().display()));
-    }
-    result
+    group.with_logs(result)
 }
 
 async fn phases(line: &Line, group: &mut Group) -> Outcome {

@@ -29,15 +29,11 @@ struct Steered {
 
 impl Steered {
     /// Starts a cluster whose wall clocks are all `ahead` milliseconds ahead. None where there is no `libfaketime`.
-    #[expect(
-        clippy::print_stderr,
-        reason = "the person at the terminal must know what was left out"
-    )]
     async fn start(count: usize, ahead: i64) -> Outcome<Option<Self>> {
         let library = match faketime() {
             Ok(library) => library,
             Err(why) => {
-                eprintln!("left out: wall clocks that are set: {why}");
+                crate::left_out(&format!("wall clocks that are set: {why}"));
                 return Ok(None);
             }
         };

@@ -1,11 +1,32 @@
-//! Tests that start real processes. They are one executable, so that the libraries are linked once.
+//! Tests that start real nodes. They are one executable, so that the libraries are linked once.
 
 mod backup;
 mod clock;
-mod failover;
+mod driver;
 mod formats;
 mod lua;
 mod memory;
-mod rendezvous;
+mod presence;
+mod scenarios;
 mod serve;
 mod sim;
+
+use std::io::Write;
+
+use cluster_tests::harness::failure::{Outcome, ensure};
+use tokio::sync::Mutex;
+
+/// Held by tests that a busy processor would disturb, and by those that keep it busy.
+static TURN: Mutex<()> = Mutex::const_new(());
+
+/// Says what this machine cannot test. The test runner would hide what `eprintln!` prints.
+fn left_out(text: &str) {
+    drop(writeln!(std::io::stderr(), "\nleft out: {text}"));
+}
+
+/// Fails with all the checks of a suite that failed.
+fn all_passed(outcomes: Vec<(&str, Outcome)>) -> Outcome {
+    let failed = |(name, outcome): (&str, Outcome)| Some(outcome.err()?.during(name).to_string());
+    let failed: Vec<String> = outcomes.into_iter().filter_map(failed).collect();
+    ensure(failed.is_empty(), || failed.join("; "))
+}

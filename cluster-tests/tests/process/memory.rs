@@ -10,13 +10,11 @@ use cluster_tests::harness::client::Client;
 use cluster_tests::harness::failure::{Failure, Outcome};
 use cluster_tests::harness::process::{Cluster, FORM_DEADLINE, Node, Signal, http_get, wait_for};
 use cluster_tests::harness::reply::Reply;
-use tokio::sync::Mutex;
+
+use crate::TURN;
 
 /// What each process may take, in bytes.
 const DATA_MAX: u64 = 400_000_000;
-
-/// Held by each test, so that their nodes do not take the processor from each other.
-static TURN: Mutex<()> = Mutex::const_new(());
 
 /// One request for each type of value, and a script. `#` is a number, and `V` a value that begins with it.
 const WRITES: [&str; 7] = [

@@ -18,15 +18,12 @@ use cluster_tests::harness::reply::Reply;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::sync::Mutex;
+
+use crate::TURN;
 
 const MIB: usize = 1024 * 1024;
 /// The configured limit of a bulk, which its error must name.
 const BULK_MAX: usize = 16 * MIB;
-
-/// Held by each test with nodes of its own, so that they do not take the processor from each other: elections that
-/// come late on a busy machine would be all that they see.
-static TURN: Mutex<()> = Mutex::const_new(());
 
 /// A repeatable stream of bytes that looks like noise.
 struct Noise(u64);

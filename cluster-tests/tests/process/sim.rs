@@ -5,6 +5,7 @@
 use std::process::{Command, Output};
 
 fn sim(arguments: &[&str]) -> Output {
+    let _turn = crate::TURN.blocking_lock();
     let mut command = Command::new(env!("CARGO_BIN_EXE_cluster-tests"));
     command.arg("sim").args(arguments).output().expect("the program runs")
 }

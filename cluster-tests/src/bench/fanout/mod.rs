@@ -8,12 +8,10 @@
 
 pub mod dialect;
 pub mod drive;
-pub mod embed;
+pub(crate) mod inside;
 mod nats;
-mod table;
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -21,12 +19,11 @@ use clap::{Args, ValueEnum};
 
 use self::dialect::Dialect;
 use self::drive::Plan;
-use self::embed::Programs;
 use self::nats::NatsCluster;
-use self::table::{Row, Table};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::process::{Cluster, RedisServer, processor_time, redis_server};
+use crate::harness::process::{Cluster, Process, RedisServer, processor_time, redis_server};
+use crate::harness::table::Table;
 
 /// How many processes listeners are spread over.
 const PROCESSES: usize = 3;
@@ -89,7 +86,7 @@ pub enum Name {
 }
 
 impl Name {
-    const ALL: [Self; 4] = [Self::Quorate, Self::Embedded, Self::Redis, Self::Nats];
+    const ALL: [Self; 4] = [Self::Redis, Self::Nats, Self::Quorate, Self::Embedded];
 }
 
 impl fmt::Display for Name {
@@ -147,73 +144,72 @@ pub struct Shown {
 }
 
 /// The servers of one side.
-struct Side {
-    name: Name,
-    servers: Servers,
-    pids: Vec<u32>,
-}
-
-enum Servers {
-    Quorate(Cluster),
-    Embedded(Programs),
+enum Side {
+    Nodes(Name, Box<Cluster>),
     Redis(RedisServer),
     Nats(NatsCluster),
 }
 
 impl Side {
     async fn start(name: Name) -> Outcome<Self> {
-        let servers = match name {
-            Name::Quorate => Servers::Quorate(Cluster::start(PROCESSES).await?),
-            Name::Embedded => Servers::Embedded(Programs::start(PROCESSES).await?),
+        Ok(match name {
+            Name::Quorate | Name::Embedded => {
+                let cluster = Cluster::start_with(PROCESSES, |_, options, _| {
+                    options.is_embedded = name == Name::Embedded;
+                    Ok(())
+                });
+                Self::Nodes(name, Box::new(cluster.await?))
+            }
             Name::Redis => {
-                let program = redis_server();
-                let program = program.ok_or_else(|| Failure::new("no redis-server is found"))?;
-                Servers::Redis(RedisServer::start(&program).await?)
+                let program = redis_server().ok_or_else(|| Failure::new("it is not installed"))?;
+                Self::Redis(RedisServer::start(&program).await?)
             }
-            Name::Nats => Servers::Nats(NatsCluster::start(&nats::program()?, PROCESSES).await?),
-        };
-        let pids = match &servers {
-            Servers::Quorate(cluster) => {
-                cluster.nodes.iter().map(|node| node.process.pid()).collect()
-            }
-            Servers::Embedded(Programs { processes, .. })
-            | Servers::Nats(NatsCluster { processes, .. }) => {
-                processes.iter().map(|process| process.pid()).collect()
-            }
-            Servers::Redis(server) => vec![server.pid()],
-        };
-        Ok(Self { name, servers, pids })
+            Name::Nats => Self::Nats(NatsCluster::start(&nats::program()?, PROCESSES).await?),
+        })
     }
 
-    /// Where clients of this side connect; none for programs, which have no clients.
-    fn clients(&self) -> Option<(Dialect, Vec<SocketAddr>)> {
-        match &self.servers {
-            Servers::Quorate(cluster) => Some((Dialect::Resp, cluster.resp())),
-            Servers::Redis(server) => Some((Dialect::Resp, vec![server.address])),
-            Servers::Nats(cluster) => Some((Dialect::Nats, cluster.clients.clone())),
-            Servers::Embedded(_) => None,
+    /// Measures one case once, on a channel with this number.
+    #[expect(clippy::cast_precision_loss, reason = "far below what a double holds exactly")]
+    async fn measure(&self, line: &Line, case: Case, number: usize, table: &mut Table) -> Outcome {
+        let (name, servers, pids): (_, _, Vec<u32>) = match self {
+            Self::Nodes(name, it) => {
+                (*name, it.resp(), it.nodes.iter().map(|node| node.process.pid()).collect())
+            }
+            Self::Redis(it) => (Name::Redis, vec![it.address], vec![it.pid()]),
+            Self::Nats(it) => {
+                (Name::Nats, it.clients.clone(), it.processes.iter().map(Process::pid).collect())
+            }
+        };
+        let plan = Plan {
+            dialect: if name == Name::Nats { Dialect::Nats } else { Dialect::Resp },
+            servers,
+            listeners: case.each * PROCESSES,
+            channel: format!("fan:{number:08}"),
+            pace: Pace::of(case.mode, line.window),
+            time: Duration::from_secs_f64(line.time),
+        };
+        let own = [std::process::id()];
+        let before = (total(&pids)?, total(&own)?);
+        let shown = if name == Name::Embedded {
+            inside::measure(plan).await
+        } else {
+            drive::measure(plan).await
+        };
+        let shown = shown.map_err(|failure| failure.during(name))?;
+        let (published, seconds) = (shown.published as f64, shown.elapsed.as_secs_f64());
+        let deliveries = published * shown.listeners as f64;
+        for (row, value) in [
+            ("deliveries a second", deliveries / seconds),
+            ("µs a message", seconds * 1e6 / published),
+            (
+                "servers' processor ns a delivery",
+                (total(&pids)? - before.0).as_secs_f64() * 1e9 / deliveries,
+            ),
+            ("clients, % of a core", (total(&own)? - before.1).as_secs_f64() * 100.0 / seconds),
+        ] {
+            table.add(&format!("{case}: {row}"), &name.to_string(), value);
         }
-    }
-
-    async fn measure(&mut self, line: &Line, case: Case, number: usize) -> Outcome<Row> {
-        let pace = Pace::of(case.mode, line.window);
-        let time = Duration::from_secs_f64(line.time);
-        let channel = format!("fan:{number:08}");
-        let servers_before = total(&self.pids)?;
-        let own_before = processor_time(std::process::id())?;
-        let shown = match (self.clients(), &mut self.servers) {
-            (Some((dialect, servers)), _) => {
-                let listeners = case.each * PROCESSES;
-                drive::measure(Plan { dialect, servers, listeners, channel, pace, time }).await?
-            }
-            (None, Servers::Embedded(programs)) => {
-                programs.measure(&channel, case.each, pace, time).await?
-            }
-            (None, _) => return Err(Failure::new("a side without clients")),
-        };
-        let servers = total(&self.pids)?.saturating_sub(servers_before);
-        let driver = processor_time(std::process::id())?.saturating_sub(own_before);
-        Ok(Row { shown, servers, driver })
+        Ok(())
     }
 }
 
@@ -230,7 +226,7 @@ struct Case {
 
 impl fmt::Display for Case {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}, {} listeners at each of {PROCESSES} processes", self.mode, self.each)
+        write!(f, "{}, {PROCESSES} × {} listeners", self.mode, self.each)
     }
 }
 
@@ -249,42 +245,21 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
             Err(failure) => return Err(failure),
         }
     }
-    figures::note(
-        "TLS: between quorate's processes always; between NATS' servers, as configured here; redis-server is \
-         one process. Clients of all sides connect without.",
-    );
-    let mut failed = 0;
+    let (mut table, mut failed, mut number) = (Table::default(), 0, 0);
     for mode in &line.modes {
         for each in &line.listeners {
             let case = Case { mode: *mode, each: *each };
-            failed += measure_case(line, case, &mut sides).await;
-        }
-    }
-    Ok(figures::exit(failed))
-}
-
-/// Measures all sides in turn; gives how many measurements failed.
-async fn measure_case(line: &Line, case: Case, sides: &mut [Side]) -> usize {
-    let mut table = Table::new(case.to_string(), sides.iter().map(|side| side.name));
-    let mut failed = 0;
-    for round in 0..line.rounds {
-        // Every second turn goes the other way, so that no side is always the first.
-        let mut order: Vec<usize> = (0..sides.len()).collect();
-        if !round.is_multiple_of(2) {
-            order.reverse();
-        }
-        for at in order {
-            let Some(side) = sides.get_mut(at) else { continue };
-            let number = case.each * 1_000_000 + case.mode as usize * 10_000 + round * 10 + at;
-            match side.measure(line, case, number).await {
-                Ok(row) => table.add(side.name, round, row),
-                Err(failure) => {
-                    failed += 1;
-                    figures::note(format!("{case}, {}: FAILED: {failure}", side.name));
+            for _ in 0..line.rounds {
+                for side in &sides {
+                    number += 1;
+                    let measured = side.measure(line, case, number, &mut table).await;
+                    failed += figures::failed(&case.to_string(), measured);
                 }
+                // No side is always the first.
+                sides.reverse();
             }
         }
     }
     table.print();
-    failed
+    Ok(figures::exit(failed))
 }

@@ -1,6 +1,6 @@
 //! A NATS cluster of several servers, whose routes use TLS.
 //!
-//! Owns: their processes and configuration. Does not own: getting the program; `run-fanout` does. Invariant: they listen on
+//! Owns: their processes and configuration. Invariant: they listen on
 //! loopback only and die with their value.
 
 use std::net::SocketAddr;
@@ -12,7 +12,7 @@ use tempfile::TempDir;
 use tokio::net::TcpStream;
 
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::process::{Process, free_addresses, wait_for};
+use crate::harness::process::{Process, find, free_addresses, wait_for};
 
 /// The servers.
 #[derive(Debug)]
@@ -24,22 +24,10 @@ pub(super) struct NatsCluster {
     _folder: TempDir,
 }
 
-/// Gives the program that `QUORATE_NATS_SERVER` names.
-///
-/// # Errors
-/// When it names none, with the reason.
+/// Finds the program that `QUORATE_NATS_SERVER` names, or `nats-server`.
 pub(super) fn program() -> Outcome<PathBuf> {
-    let path = std::env::var_os("QUORATE_NATS_SERVER").filter(|path| !path.is_empty());
-    let Some(path) = path.map(PathBuf::from) else {
-        let why = std::env::var("QUORATE_NATS_MISSING");
-        let why = why.unwrap_or_else(|_| "QUORATE_NATS_SERVER names no program".to_owned());
-        return Err(Failure::new(why));
-    };
-    if path.is_file() {
-        Ok(std::path::absolute(path)?)
-    } else {
-        Err(Failure::new(format!("{} is no file", path.display())))
-    }
+    let found = find("QUORATE_NATS_SERVER", "nats-server");
+    found.ok_or_else(|| Failure::new("nats-server is not installed"))
 }
 
 impl NatsCluster {

@@ -17,10 +17,11 @@ use tokio::time::{Instant, sleep};
 use self::probe::Probe;
 use self::work::Load;
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::figures::{self, quantile, text};
+use crate::harness::figures::{self, text};
 use crate::harness::process::{
     Cluster, RedisServer, command, free_addresses, http_get, redis_server, resident, resident_peak,
 };
+use crate::harness::table::Table;
 
 /// How many files a server may open.
 const FILES_MAX: u64 = 1_024;
@@ -98,10 +99,7 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         }
     };
     let mut failures = 0;
-    figures::note(format!(
-        "{:<38} {:>11} {:>11} {:>9} {:>9}  {}",
-        "load", "slowest GET", "p99", "time", "peak MiB", "what came of it"
-    ));
+    let mut table = Table::default();
     for load in Load::ALL {
         let name = load.name(line.count);
         if line.only.as_ref().is_some_and(|only| !name.contains(only.as_str())) {
@@ -109,29 +107,27 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         }
         if let Some(redis) = &redis {
             let shown = measure(load, line.count, &[redis.address], None, &[redis.pid()]).await?;
-            tell(&format!("{name}, redis"), &shown);
+            tell(&mut table, &name, "redis-server", &shown);
         }
         let mut shown = beside_cluster(load, line, &cluster).await?;
         let slowest = shown.delays.last().copied().unwrap_or_default();
         if line.slowest_max.is_some_and(|most| slowest > Duration::from_millis(most)) {
             shown.faults.push(format!("a GET took {}", text(slowest)));
         }
-        tell(&name, &shown);
+        tell(&mut table, &name, "quorate", &shown);
         failures += shown.faults.len();
         shown.faults.iter().for_each(|fault| figures::note(format!("FAILED: {name}: {fault}")));
     }
+    table.print();
     Ok(figures::exit(failures))
 }
 
-fn tell(name: &str, shown: &Shown) {
+fn tell(table: &mut Table, name: &str, side: &str, shown: &Shown) {
+    figures::note(format!("{name}, {side}: {}", shown.told));
+    table.add_times(&format!("{name}: another client's GET"), side, shown.delays.clone());
+    table.add(&format!("{name}: ms"), side, shown.time.as_secs_f64() * 1e3);
     let most = shown.peaks.iter().max().copied().unwrap_or_default() >> 20;
-    figures::note(format!(
-        "{name:<38} {:>11} {:>11} {:>9} {most:>9}  {}",
-        shown.delays.last().copied().map(text).unwrap_or_default(),
-        quantile(&shown.delays, 0.99).map(text).unwrap_or_default(),
-        text(shown.time),
-        shown.told
-    ));
+    table.add(&format!("{name}: MiB at most"), side, most as f64);
 }
 
 /// Puts the load on the leader, which has most to lose by it, and looks at what must not happen to the cluster.

@@ -4,18 +4,17 @@
 //! hold the request.
 
 use std::fmt;
-use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate::node::Node;
 use quorate::pubsub::RequestError;
+use quorate::{Config, Node};
 use tokio::time::{Instant, timeout};
 
-use super::{embedded, obeys, order, peer};
-use crate::harness::failure::{Failure, Outcome};
-use crate::harness::figures;
+use super::{order, respond};
+use crate::harness::failure::{Failure, Outcome, ensure};
+use crate::harness::figures::{self, Rounds};
 use crate::harness::process::{
-    Cluster, FORM_DEADLINE, Node as Served, NodeOptions, Process, Signal, wait_for,
+    Cluster, FORM_DEADLINE, Node as Served, NodeOptions, Signal, wait_for,
 };
 
 /// How long it may take at most; a link whose other end is silent is found dead by then.
@@ -23,9 +22,9 @@ const GONE_MAX: Duration = Duration::from_secs(3);
 
 /// What one kill has shown.
 #[derive(Debug)]
-struct Kill {
+pub(super) struct Kill {
     role: &'static str,
-    told: Duration,
+    pub(super) told: Duration,
 }
 
 impl fmt::Display for Kill {
@@ -34,65 +33,43 @@ impl fmt::Display for Kill {
     }
 }
 
-/// Kills a program that has joined `cluster`, again and again; returns how many rounds failed.
-pub(super) async fn kills(count: usize, node: &Node, cluster: &Cluster) -> usize {
-    let seeds: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.cluster).collect();
-    let rounds = figures::rounds("gone", count, async |number| {
+/// Kills a program that has joined `cluster`, again and again.
+pub(super) async fn kills(count: usize, node: &Node, cluster: &Cluster) -> Rounds<Kill> {
+    figures::rounds("gone", count, async |number| {
         let name = format!("victim{number}");
-        let process = peer::start(&name, cluster.folder.path(), &seeds, None)?;
-        kill(node, &name, process).await
+        kill(node, &name, &mut cluster.join_embedded(&name).await?).await
     })
-    .await;
-    rounds
-        .figure("gone is told after a kill -9 of the responder's process", |kill| Some(kill.told));
-    rounds.failed
+    .await
 }
 
-/// Kills a program that leads, each time in a fresh cluster; returns how many rounds failed.
-pub(super) async fn leader_kills(count: usize) -> usize {
-    let rounds = figures::rounds("gone with the leader", count, async |_| {
-        // Its first node is not used; it makes the program, the folder and the secret.
-        let base = Cluster::start(1).await?;
-        let folder = base.folder.path();
-        let secret = folder.join("secret");
-        let process = peer::start("first", folder, &[], None)?;
-        let address = wait_for("the address of the first node", FORM_DEADLINE, async || {
-            let output = process.output();
-            let address = output.lines().find_map(|line| line.strip_prefix("listens on "));
-            let address = address.and_then(|text| text.parse().ok());
-            address.ok_or_else(|| Failure::new(process.log_end()))
+/// Kills a program that leads, each time in a fresh cluster.
+pub(super) async fn leader_kills(count: usize) -> Rounds<Kill> {
+    figures::rounds("gone with the leader", count, async |_| {
+        let cluster = Cluster::start_with(1, |_, options, _| {
+            options.is_embedded = true;
+            Ok(())
+        });
+        let mut cluster = cluster.await?;
+        let options = NodeOptions { is_embedded: false, ..cluster.joining("second") };
+        let _second = Served::start(&cluster.program, &options, cluster.folder.path()).await?;
+        let node = cluster.join_inside(Config::default()).await?;
+        wait_for("three voters", FORM_DEADLINE, async || {
+            let voters = node.status().voters.len();
+            ensure(voters == 3, || format!("{voters} voters"))
         })
         .await?;
-        let options = NodeOptions {
-            name: "second".to_owned(),
-            seeds: vec![address],
-            secret_file: Some(secret.clone()),
-            ..NodeOptions::default()
-        };
-        let second = Served::start(&base.program, &options, folder).await?;
-        let node = embedded(&[address], &secret).await?;
-        let voters = wait_for("three voters", FORM_DEADLINE, async || {
-            let voters = node.status().voters.len();
-            if voters == 3 { Ok(()) } else { Err(Failure::new(format!("{voters} voters"))) }
-        });
-        voters.await?;
-        let told = kill(&node, "first", process).await;
+        let told = kill(&node, "first", &mut cluster.nodes[0]).await;
         node.leave().await;
-        drop(second);
         let told = told?;
         if told.role == "the leader" { Ok(told) } else { Err(Failure::new("it did not lead")) }
     })
-    .await;
-    rounds.figure("gone is told after a kill -9 of the responder's process, which led", |kill| {
-        Some(kill.told)
-    });
-    rounds.failed
+    .await
 }
 
 /// Asks the program for what it never replies to, kills it, and returns after how long that was told.
-async fn kill(node: &Node, name: &str, mut process: Process) -> Outcome<Kill> {
-    obeys(node, name, &process).await?;
-    let role = role(node, &order(node, name, "id").await?);
+async fn kill(node: &Node, name: &str, program: &mut Served) -> Outcome<Kill> {
+    respond(node, program, name, None).await?;
+    let role = role(node, &program.id);
     let asker = node.clone();
     let asking = tokio::spawn(async move {
         let reply = asker.request(b"hold", "hi".into(), FORM_DEADLINE).await;
@@ -104,7 +81,7 @@ async fn kill(node: &Node, name: &str, mut process: Process) -> Outcome<Kill> {
     })
     .await?;
     let killed = Instant::now();
-    process.signal(Signal::Kill)?;
+    program.process.signal(Signal::Kill)?;
     let told = timeout(GONE_MAX, asking).await;
     let told = told.map_err(|_| Failure::new(format!("nothing was told within {GONE_MAX:?}")))?;
     let (reply, at) = told.map_err(|error| Failure::new(error.to_string()))?;

@@ -14,7 +14,6 @@ use tokio::time::{Instant, timeout};
 use super::name;
 use super::pair::Asker;
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::figures::quantile;
 
 /// How long one request may take before the measure fails.
 const PATIENCE: Duration = Duration::from_secs(10);
@@ -88,20 +87,5 @@ async fn work(way: &Way, plan: &Plan, next: &AtomicUsize) -> Outcome<Vec<Duratio
         if reply != payload {
             return Err(Failure::new(format!("{channel}: another reply than what was asked")));
         }
-    }
-}
-
-/// The median and the 99th of 100, in microseconds.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Spread {
-    pub(super) median: u128,
-    pub(super) late: u128,
-}
-
-impl Spread {
-    pub(super) fn of(mut times: Vec<Duration>) -> Self {
-        times.sort_unstable();
-        let at = |share| quantile(&times, share).unwrap_or_default().as_micros();
-        Self { median: at(0.5), late: at(0.99) }
     }
 }

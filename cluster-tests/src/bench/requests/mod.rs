@@ -6,29 +6,28 @@
 mod gone;
 mod measure;
 mod pair;
-pub mod peer;
+pub(crate) mod peer;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
 use clap::Args;
-use quorate::node::Node;
 use quorate::pubsub::RequestError;
+use quorate::{Config, Node};
 use tokio::time::Instant;
 
-use self::measure::{Plan, Spread, Way, measure};
+use self::measure::{Plan, Way, measure};
 use self::pair::Asker;
-use crate::harness::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
 use crate::harness::process::{
-    Cluster, FORM_DEADLINE, Process, RedisServer, redis_server, wait_for,
+    Cluster, FORM_DEADLINE, Node as Served, RedisServer, redis_server, wait_for,
 };
-use crate::scenario::bound::embed;
+use crate::harness::table::Table;
 
 /// The command line.
 #[derive(Debug, Args)]
@@ -58,28 +57,21 @@ fn name(prefix: &str, number: usize) -> String {
     format!("{prefix}:{number}")
 }
 
-/// Starts a node in this process, and waits until it is ready.
-async fn embedded(seeds: &[SocketAddr], secret_file: &Path) -> Outcome<Node> {
-    let mut config = embed::config(seeds, secret_file);
-    config.node.listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let node = Node::start(config).await.map_err(|error| Failure::new(error.to_string()))?;
-    let ready = tokio::time::timeout(FORM_DEADLINE, node.ready()).await;
-    ready.map_err(|_| Failure::new("the node inside does not get ready"))?;
-    Ok(node)
-}
-
 /// Gives an order to the program called `name`.
 async fn order(node: &Node, name: &str, text: &str) -> Outcome<String> {
-    let channel = peer::orders(name);
-    let reply = node.request(channel.as_bytes(), text.to_owned().into(), FORM_DEADLINE).await;
+    let reply = node.request(name.as_bytes(), text.to_owned().into(), FORM_DEADLINE).await;
     let reply = reply.map_err(|error| Failure::new(error.to_string()).during(text))?;
-    Ok(String::from_utf8_lossy(&reply).into_owned())
+    let reply = String::from_utf8_lossy(&reply).into_owned();
+    ensure(!reply.starts_with("failed"), || format!("{text}: {reply}")).map(|()| reply)
 }
 
-/// Waits until the program called `name` takes orders.
-async fn obeys(node: &Node, name: &str, process: &Process) -> Outcome {
+/// Lets a program respond under a name, and waits until `node` reaches it.
+async fn respond(node: &Node, program: &Served, name: &str, redis: Option<SocketAddr>) -> Outcome {
+    let redis = redis.map(|address| address.to_string()).unwrap_or_default();
+    let reply = program.client().await?.ask(&format!("RESPOND {name} {redis}")).await?;
+    ensure(reply.error_text().is_none(), || reply.to_string())?;
     let obeys = wait_for(name, FORM_DEADLINE, async || order(node, name, "held").await.map(drop));
-    obeys.await.map_err(|failure| failure.during(process.log_end()))
+    obeys.await.map_err(|failure| failure.during(program.process.log_end()))
 }
 
 /// Runs everything and prints what it has shown.
@@ -89,8 +81,7 @@ async fn obeys(node: &Node, name: &str, process: &Process) -> Outcome {
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let mut failures = 0;
     let cluster = Cluster::start(1).await?;
-    let seeds: Vec<SocketAddr> = cluster.nodes.iter().map(|node| node.cluster).collect();
-    let node = embedded(&seeds, &cluster.folder.path().join("secret")).await?;
+    let node = cluster.join_inside(Config::default()).await?;
     let redis = match redis_server() {
         Some(program) => Some(RedisServer::start(&program).await?),
         None => {
@@ -99,8 +90,8 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         }
     };
     let address = redis.as_ref().map(|server| server.address);
-    let process = peer::start("peer", cluster.folder.path(), &seeds, address)?;
-    obeys(&node, "peer", &process).await?;
+    let program = cluster.join_embedded("peer").await?;
+    respond(&node, &program, "peer", address).await?;
     let mut ways = BTreeMap::from([("native", Way::Native(node.clone()))]);
     let others = [("port", cluster.resp().first().copied()), ("redis", address)];
     for (place, address) in others {
@@ -109,19 +100,33 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
             ways.insert(place, Way::Pair(asker, Arc::new(AtomicU64::new(0))));
         }
     }
-    failures += figures::failed("times", times(line, &node, &ways).await);
-    failures += figures::failed("nobody", nobody(line, &node).await);
-    drop(process);
+    let mut table = Table::default();
+    failures += figures::failed("times", times(line, &node, &ways, &mut table).await);
+    failures += figures::failed("nobody", nobody(line, &node, &mut table).await);
+    drop(program);
     drop(ways);
-    failures += gone::kills(line.kills, &node, &cluster).await;
+    let kills = gone::kills(line.kills, &node, &cluster).await;
     node.leave().await;
     drop(cluster);
-    failures += gone::leader_kills(line.leader_kills).await;
+    let leader_kills = gone::leader_kills(line.leader_kills).await;
+    for (name, rounds) in
+        [("a killed responder", kills), ("a killed responder that led", leader_kills)]
+    {
+        failures += rounds.failed;
+        let times = rounds.passed.iter().map(|kill| kill.told).collect();
+        table.add_times(&format!("error for {name}"), "native", times);
+    }
+    table.print();
     Ok(figures::exit(failures))
 }
 
 /// All kinds of requests in turns.
-async fn times(line: &Line, node: &Node, ways: &BTreeMap<&'static str, Way>) -> Outcome {
+async fn times(
+    line: &Line,
+    node: &Node,
+    ways: &BTreeMap<&'static str, Way>,
+    table: &mut Table,
+) -> Outcome {
     let mut all: BTreeMap<(bool, usize, &str), Vec<Duration>> = BTreeMap::new();
     for round in 0..line.rounds {
         for (is_fresh, at_once) in [(false, 1), (true, 1), (false, 64), (true, 64)] {
@@ -138,55 +143,25 @@ async fn times(line: &Line, node: &Node, ways: &BTreeMap<&'static str, Way>) -> 
             }
         }
     }
-    let spreads: BTreeMap<_, _> =
-        all.into_iter().map(|(kind, times)| (kind, Spread::of(times))).collect();
-    for (is_fresh, at_once) in [(false, 1), (true, 1), (false, 64), (true, 64)] {
+    // The reference comes first.
+    for ((is_fresh, at_once, place), times) in all.into_iter().rev() {
         let channel = if is_fresh { "a fresh channel each" } else { "one channel" };
-        let of = |place| spreads.get(&(is_fresh, at_once, place)).copied();
-        let reference = of("redis");
-        for (place, name) in [
-            ("native", "node.request"),
-            ("port", "subscribe/publish at our Redis ports"),
-            ("redis", "subscribe/publish at redis-server"),
-        ] {
-            let Some(Spread { median, late }) = of(place) else { continue };
-            let ratio = reference.filter(|_| place != "redis").map(|reference| {
-                let ratio = |own, other: u128| ratio(own, other);
-                let (p50, p99) = (ratio(median, reference.median), ratio(late, reference.late));
-                format!(", of redis-server's {p50} and {p99}")
-            });
-            let ratio = ratio.unwrap_or_default();
-            let count = line.requests * line.rounds;
-            figures::figure(format!(
-                "request, {channel}, {at_once} at a time, {name}: p50 {median} us, p99 {late} us{ratio}, of {count}"
-            ));
-        }
+        table.add_times(&format!("{channel}, {at_once} at a time"), place, times);
     }
     Ok(())
 }
 
-fn ratio(own: u128, other: u128) -> String {
-    let hundredths = own * 100 / other.max(1);
-    format!("{}.{:02}", hundredths / 100, hundredths % 100)
-}
-
 /// Requests to channels without a responder.
-async fn nobody(line: &Line, node: &Node) -> Outcome {
+async fn nobody(line: &Line, node: &Node, table: &mut Table) -> Outcome {
     let mut times = Vec::new();
     for number in 0..line.nobody {
         let begun = Instant::now();
         let channel = name("nobody", number);
         let reply = node.request(channel.as_bytes(), "hi".into(), FORM_DEADLINE).await;
         times.push(begun.elapsed());
-        if reply != Err(RequestError::NoResponders) {
-            return Err(Failure::new(format!("a request that nobody responds to gives {reply:?}")));
-        }
+        let text = || format!("a request that nobody responds to gives {reply:?}");
+        ensure(reply == Err(RequestError::NoResponders), text)?;
     }
-    let worst = times.iter().max().copied().unwrap_or_default().as_micros();
-    let Spread { median, late } = Spread::of(times);
-    figures::figure(format!(
-        "no responders is told after: median {median} us, p99 {late} us, worst {worst} us, of {}",
-        line.nobody
-    ));
+    table.add_times("error for no responder", "native", times);
     Ok(())
 }

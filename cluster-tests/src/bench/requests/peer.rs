@@ -1,94 +1,46 @@
-//! The program whose process has the responders.
+//! The responders inside the program with a node. `RESPOND NAME [REDIS]` starts them.
 //!
-//! Owns: its node with a Redis port, its connections to the servers compared with, and the orders it takes, which are requests
-//! as well. Does not own: measures. Invariant: what was ordered is in effect when the order is replied to.
-#![expect(clippy::print_stdout, reason = "the lines tell the one that started this program")]
+//! They take further orders as requests on a channel with that name. Invariant: an order is in effect when it is replied to.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::process::{self, ExitCode};
 
-use clap::Args;
+use bytes::Bytes;
 use quorate::adapters::resp;
 use quorate::node::Node;
 use quorate::pubsub::Responder;
 use tokio::sync::watch;
 use tokio::task::JoinHandle;
 
+use super::name;
 use super::pair::Echo;
-use super::{embedded, name};
 use crate::harness::failure::{Failure, Outcome};
-use crate::harness::process::Process;
 
-/// The command line of the program.
-#[derive(Debug, Args)]
-pub struct Line {
-    /// Its name, which is part of the channel that it takes orders on
-    #[arg(long)]
-    name: String,
-    /// A node to join through; it forms a cluster alone without one
-    #[arg(long)]
-    seed: Vec<SocketAddr>,
-    /// The file with the cluster secret
-    #[arg(long)]
-    secret_file: PathBuf,
-    /// A redis-server to reply on, too
-    #[arg(long)]
-    redis: Option<SocketAddr>,
-}
-
-/// Starts the program as a process.
-pub(super) fn start(
-    name: &str,
-    folder: &Path,
-    seeds: &[SocketAddr],
-    redis: Option<SocketAddr>,
-) -> Outcome<Process> {
-    let mut command = process::Command::new(std::env::current_exe()?);
-    command.arg("request-peer").args(["--name", name]);
-    command.arg("--secret-file").arg(folder.join("secret"));
-    for seed in seeds {
-        command.args(["--seed", &seed.to_string()]);
-    }
-    if let Some(address) = redis {
-        command.args(["--redis", &address.to_string()]);
-    }
-    Process::start(name, command, folder)
-}
-
-/// Gives the channel on which the program called `name` takes orders.
-pub(super) fn orders(name: &str) -> String {
-    format!("orders:{name}")
-}
-
-/// Runs the program until it is killed.
-///
-/// # Errors
-/// When the node does not start, an order cannot be followed, or the node stops.
-pub async fn run(line: &Line) -> Outcome<ExitCode> {
-    let node = embedded(&line.seed, &line.secret_file).await?;
-    let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let endpoint = resp::Config { listen, ..resp::Config::default() };
-    let endpoint = resp::Server::bind(node.clone(), endpoint).await;
-    let endpoint = endpoint.map_err(|error| Failure::new(error.to_string()))?;
-    let mut pairs = BTreeMap::from([("port", Echo::connect(endpoint.address()).await?)]);
-    if let Some(address) = line.redis {
+/// Starts to respond: by the Rust interface, at a Redis port of this node, and at the redis-server that the second word names.
+pub(crate) async fn start(node: &Node, words: &[Bytes]) -> Outcome<String> {
+    let told = |error: &dyn std::fmt::Display| Failure::new(error.to_string());
+    let config =
+        resp::Config { listen: SocketAddr::from(([127, 0, 0, 1], 0)), ..resp::Config::default() };
+    let port = resp::Server::bind(node.clone(), config).await.map_err(|error| told(&error))?;
+    let mut pairs = BTreeMap::from([("port", Echo::connect(port.address()).await?)]);
+    if let Some(word) = words.get(1) {
+        let address =
+            String::from_utf8_lossy(word).parse::<SocketAddr>().map_err(|error| told(&error))?;
         pairs.insert("redis", Echo::connect(address).await?);
     }
-    let respond = |channel: &str| {
-        node.respond(channel.as_bytes()).map_err(|error| Failure::new(error.to_string()))
-    };
-    let orders = respond(&orders(&line.name))?;
-    let mut peer =
-        Peer { node: node.clone(), pairs, echoes: BTreeMap::new(), held: hold(respond("hold")?) };
-    println!("listens on {}", node.status().node.address);
-    while let Some(order) = orders.next().await {
-        let text = String::from_utf8_lossy(order.payload()).into_owned();
-        let told = peer.follow(&text).await.map_err(|failure| failure.during(&text))?;
-        order.reply(told.into()).map_err(|error| Failure::new(error.to_string()))?;
-    }
-    Err(Failure::new(node.stopped().await))
+    let respond = |channel: &[u8]| node.respond(channel).map_err(|error| told(&error));
+    let orders = respond(words.first().ok_or_else(|| Failure::new("no name"))?)?;
+    let held = hold(respond(b"hold")?);
+    let mut peer = Peer { node: node.clone(), pairs, echoes: BTreeMap::new(), held };
+    tokio::spawn(async move {
+        let _port = port;
+        while let Some(order) = orders.next().await {
+            let text = String::from_utf8_lossy(order.payload()).into_owned();
+            let done = peer.follow(&text).await;
+            drop(order.reply(done.unwrap_or_else(|failure| format!("failed: {failure}")).into()));
+        }
+    });
+    Ok(String::new())
 }
 
 /// Takes requests and never replies; tells how many it has.
@@ -112,12 +64,11 @@ struct Peer {
 }
 
 impl Peer {
-    /// Follows one order: `held`, `id`, or `open` or `close`, where, a prefix and a count.
+    /// Follows one order: `held`, or `open` or `close`, where, a prefix and a count.
     async fn follow(&mut self, order: &str) -> Outcome<String> {
         let words: Vec<&str> = order.split(' ').collect();
         match words[..] {
             ["held"] => return Ok(self.held.borrow().to_string()),
-            ["id"] => return Ok(self.node.status().node.id.to_string()),
             [what, place, prefix, count] => {
                 let count = count.parse().map_err(|_| Failure::new("not a count"))?;
                 match (what, self.pairs.get(place)) {

@@ -10,6 +10,7 @@ use std::time::Duration;
 use tempfile::TempDir;
 
 use super::{Node, NodeOptions, binary, free_addresses, keygen, wait_for};
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 
 /// How long a cluster may take to form, on a machine that is busy with other things.
@@ -88,23 +89,60 @@ impl Cluster {
         Ok(())
     }
 
-    /// Starts one more node, which joins through all others, and waits for its ready line.
+    /// Returns the command line of one more node, which joins through all others.
+    #[must_use]
+    pub fn joining(&self, name: &str) -> NodeOptions {
+        NodeOptions {
+            name: name.to_owned(),
+            listen: None,
+            seeds: self.options.iter().filter_map(|options| options.listen).collect(),
+            bootstrap_expect: None,
+            ..self.options.first().cloned().unwrap_or_default()
+        }
+    }
+
+    /// Starts one more node, and waits for its ready line.
     ///
     /// # Errors
     /// When it does not come within [`FORM_DEADLINE`].
     pub async fn join(&mut self) -> Outcome {
-        let [listen] = free_addresses(1)?[..] else { return Err(Failure::new("no free address")) };
-        let Some(first) = self.options.first() else { return Err(Failure::new("no cluster")) };
-        let options = NodeOptions {
-            name: format!("n{}", self.options.len() + 1),
-            listen: Some(listen),
-            seeds: self.options.iter().filter_map(|options| options.listen).collect(),
-            bootstrap_expect: None,
-            ..first.clone()
-        };
+        let listen = free_addresses(1)?.pop();
+        let options =
+            NodeOptions { listen, ..self.joining(&format!("n{}", self.options.len() + 1)) };
         self.nodes.push(Node::start(&self.program, &options, self.folder.path()).await?);
         self.options.push(options);
         Ok(())
+    }
+
+    /// Starts the program with a node inside as a member that the caller owns, and waits until it takes a write.
+    ///
+    /// # Errors
+    /// When it does not within [`FORM_DEADLINE`].
+    pub async fn join_embedded(&self, name: &str) -> Outcome<Node> {
+        let options = NodeOptions { is_embedded: true, ..self.joining(name) };
+        let node = Node::start(&self.program, &options, self.folder.path()).await?;
+        node.serves().await.map(|()| node)
+    }
+
+    /// Starts a node inside this process as a member, and waits until it is ready.
+    ///
+    /// # Errors
+    /// When it is not within [`FORM_DEADLINE`].
+    pub async fn join_inside(&self, mut config: quorate::Config) -> Outcome<quorate::Node> {
+        config.node.listen = SocketAddr::from(([127, 0, 0, 1], 0));
+        config.node.seeds = self.nodes.iter().map(|node| node.cluster.to_string()).collect();
+        config.cluster.secret_file = Some(self.folder.path().join("secret"));
+        let node = Box::pin(quorate::Node::start(config)).await;
+        let node = node.map_err(|error| Failure::new(error.to_string()))?;
+        let ready = tokio::time::timeout(FORM_DEADLINE, node.ready()).await;
+        ready.map_err(|_| Failure::new("the node inside this process does not get ready"))?;
+        Ok(node)
+    }
+
+    /// Returns where the nodes are reached; their slots count from 1.
+    #[must_use]
+    pub fn endpoints(&self) -> Vec<Endpoint> {
+        self.nodes.iter().zip(1..).map(|(node, slot)| node.endpoint(slot)).collect()
     }
 
     /// Waits until each of up to three nodes votes, by the word of all.
@@ -151,7 +189,7 @@ impl Cluster {
 }
 
 /// Takes the secret away from the eyes of others, as the program may demand.
-pub(crate) fn restrict(path: &Path) -> Outcome {
+pub(super) fn restrict(path: &Path) -> Outcome {
     use std::os::unix::fs::PermissionsExt;
     Ok(std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?)
 }

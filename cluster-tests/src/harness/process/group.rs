@@ -169,6 +169,18 @@ impl Group {
         self.folder.path()
     }
 
+    /// If `outcome` is a failure, keeps the logs, and adds their folder and the ends of a few to its text.
+    ///
+    /// # Errors
+    /// That failure.
+    pub fn with_logs<T>(&mut self, outcome: Outcome<T>) -> Outcome<T> {
+        outcome.map_err(|failure| {
+            let ends = self.nodes.values().take(5).map(|node| node.process.log_end() + "\n");
+            let ends: String = ends.collect();
+            Failure::new(format!("{failure}\n{ends}logs are kept in {}", self.keep().display()))
+        })
+    }
+
     /// Asks all open endpoints who leads and votes.
     pub async fn look(&self) -> View {
         look(&self.open()).await
@@ -226,9 +238,8 @@ impl Group {
             .await
             .map_err(|failure| Failure::new(format!("{failure}; {}", node.process.log_end())))?;
             let password = self.plan.network.is_some().then(|| PASSWORD.to_owned());
-            let (id, resp, http) = (node.id.clone(), node.resp, node.http);
+            self.show(Endpoint { password, ..node.endpoint(slot) });
             self.nodes.insert(slot, node);
-            self.show(Endpoint { slot, id, resp, http, password });
         }
         Ok(())
     }
@@ -313,9 +324,7 @@ impl Group {
             resp: at(6379).filter(|_| in_network),
             http: at(7380).filter(|_| in_network),
             more,
-            environment: BTreeMap::new(),
-            files_max: None,
-            data_max: None,
+            ..NodeOptions::default()
         };
         if self.is_meeting {
             (options.seeds, options.bootstrap_expect, options.secret_file) =

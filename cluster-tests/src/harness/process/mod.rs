@@ -11,18 +11,20 @@ mod quorate;
 mod redis;
 mod view;
 
+use std::ffi::OsString;
 use std::fs::File;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitStatus, Stdio};
+use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
 
-pub(crate) use cluster::restrict;
 pub use cluster::{Cluster, FORM_DEADLINE};
 pub use diary::Diary;
 pub use group::{Group, Own, Plan};
 pub use quorate::{Node, NodeOptions, binary, http_get, keygen, status};
 pub use redis::{RedisServer, redis_server};
+use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Instant, sleep};
 pub use view::{Glimpse, View, look};
 
@@ -179,6 +181,40 @@ impl Drop for Process {
         drop(self.child.kill());
         drop(self.child.wait());
     }
+}
+
+/// Does `work`. A signal drops it, and with it all processes that it has started.
+///
+/// # Errors
+/// When a signal comes first, and those of `work`.
+pub async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
+    let mut terminate = signal(SignalKind::terminate())?;
+    tokio::select! {
+        done = work => done,
+        _ = tokio::signal::ctrl_c() => Err(Failure::new("interrupted")),
+        _ = terminate.recv() => Err(Failure::new("terminated")),
+    }
+}
+
+/// Replaces this process by a suite in another language, through the script `run`.
+///
+/// # Errors
+/// When that cannot be started.
+pub fn suite(verb: &str, words: &[OsString]) -> Outcome<ExitCode> {
+    let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("run"));
+    command.env("QUORATE_BIN", binary()?).env("QUORATE_TEST_WITH", std::env::current_exe()?);
+    Err(command.arg(verb).args(words).exec().into())
+}
+
+/// Finds the program that `variable` names, or else `name` in the search path or in `/usr/sbin`.
+#[must_use]
+pub fn find(variable: &str, name: &str) -> Option<PathBuf> {
+    if let Some(path) = std::env::var_os(variable) {
+        return std::path::absolute(path).ok().filter(|path| path.is_file());
+    }
+    let path = std::env::var_os("PATH")?;
+    let folders = std::env::split_paths(&path).chain(["/usr/sbin".into()]);
+    folders.map(|folder| folder.join(name)).find(|path| path.is_file())
 }
 
 /// Makes the command that runs `program`, with limits on open files and on bytes of memory if they are given.

@@ -15,6 +15,7 @@ use tokio::net::TcpStream;
 
 use super::{Process, wait_for};
 use crate::harness::client::Client;
+use crate::harness::endpoint::Endpoint;
 use crate::harness::failure::{Failure, Outcome};
 
 /// Finds the `quorate` program beside this test program, and builds it if it is missing or out of date.
@@ -119,13 +120,31 @@ pub struct NodeOptions {
     pub files_max: Option<u64>,
     /// How many bytes of memory it may take (`ulimit -d`).
     pub data_max: Option<u64>,
+    /// Whether it is the program with a node inside instead of `quorate serve`
+    pub is_embedded: bool,
 }
 
 impl NodeOptions {
-    /// Writes the whole command line, which begins with `serve`.
+    /// Gives it a configuration file with this text, in `folder`.
+    ///
+    /// # Errors
+    /// When the file cannot be written.
+    pub fn configure(&mut self, folder: &Path, text: &str) -> Outcome {
+        let file = folder.join(format!("{}.toml", self.name));
+        self.more.extend(["--config".to_owned(), file.display().to_string()]);
+        Ok(std::fs::write(file, text)?)
+    }
+
+    /// Lets it keep its state in `folder`.
+    pub fn keep_in(&mut self, folder: &Path) {
+        self.more.extend(["--data-dir".to_owned(), folder.display().to_string()]);
+    }
+
+    /// Writes the whole command line.
     #[must_use]
     pub fn arguments(&self) -> Vec<String> {
-        let mut line: Vec<String> = ["serve", "--name", &self.name].map(Into::into).to_vec();
+        let verb = if self.is_embedded { "embedded" } else { "serve" };
+        let mut line: Vec<String> = [verb, "--name", &self.name].map(Into::into).to_vec();
         let mut add = |flag: &str, value: String| line.extend([flag.to_owned(), value]);
         let listen =
             self.listen.map_or_else(|| "127.0.0.1:0".to_owned(), |listen| listen.to_string());
@@ -167,6 +186,8 @@ impl Node {
     /// # Errors
     /// When the program cannot be started.
     pub fn spawn(program: &Path, options: &NodeOptions, folder: &Path) -> Outcome<Process> {
+        let this = std::env::current_exe()?;
+        let program = if options.is_embedded { &this } else { program };
         let mut command = super::command(program, options.files_max, options.data_max);
         command.args(options.arguments()).envs(&options.environment).current_dir(folder);
         Process::start(&options.name, command, folder)
@@ -231,6 +252,12 @@ impl Node {
         served
             .await
             .map_err(|failure| Failure::new(format!("{failure}; {}", self.process.log_end())))
+    }
+
+    /// Returns where it is reached, as the node in `slot`.
+    #[must_use]
+    pub fn endpoint(&self, slot: usize) -> Endpoint {
+        Endpoint { slot, id: self.id.clone(), resp: self.resp, http: self.http, password: None }
     }
 
     /// Connects to the Redis port.

@@ -27,13 +27,7 @@ pub struct RedisServer {
 /// Looks for redis-server in `QUORATE_REDIS_SERVER` and in the search path.
 #[must_use]
 pub fn redis_server() -> Option<PathBuf> {
-    if let Some(path) = std::env::var_os("QUORATE_REDIS_SERVER") {
-        return Some(PathBuf::from(path)).filter(|path| path.is_file());
-    }
-    let path = std::env::var_os("PATH")?;
-    std::env::split_paths(&path)
-        .map(|folder| folder.join("redis-server"))
-        .find(|path| path.is_file())
+    super::find("QUORATE_REDIS_SERVER", "redis-server")
 }
 
 impl RedisServer {

@@ -3,13 +3,11 @@
 //! Owns: the order of the rounds and their times. Does not own: what is held, how it is seen. Invariant: a round passes only
 //! if no reader ever saw half of what was bound, and counters fell back by exactly the share.
 
-pub mod embed;
 mod state;
 mod watch;
 
 use std::fmt;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::process::{Command, ExitCode};
 use std::time::Duration;
 
@@ -226,8 +224,9 @@ async fn stall_node(hold: Hold, stall: Duration, number: usize) -> Outcome<Round
 /// Stops a program that embeds a node, binds by the Rust API and prints what it is told.
 async fn stall_program(hold: Hold, stall: Duration) -> Outcome<Round> {
     let cluster = cluster().await?;
-    let mut program = embed::start(&cluster, Some(hold), Path::new("program"))?;
-    says(&mut program, "holding").await?;
+    let program = cluster.join_embedded("program").await?;
+    let _client = bind(program.resp, hold, "NODE").await?;
+    let mut program = program.process;
     let mut watchers = Watchers::start(&cluster.resp(), hold);
     let times = stop_and_go(&mut program, &mut watchers, stall).await;
     let (gone, back) = times.map_err(|failure| failure.during(program.output()))?;

@@ -15,11 +15,10 @@ use tokio::time::{Instant, sleep};
 
 use self::damage::{Damage, KINDS};
 use crate::harness::disks;
-use crate::harness::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome, ensure};
 use crate::harness::figures;
 use crate::harness::load::{self, Record, Writers};
 use crate::harness::process::{Cluster, Node, NodeOptions, Process, Signal, wait_for};
-use crate::scenario::failover;
 
 /// How long a node may take to come up or to say why it does not.
 const START: Duration = Duration::from_secs(30);
@@ -49,16 +48,14 @@ pub struct Line {
 /// What one round has shown.
 #[derive(Debug, Clone)]
 struct Round {
-    total: load::Total,
+    writes: String,
     up: Duration,
 }
 
 impl fmt::Display for Round {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let load::Total { acknowledged, unknown } = self.total;
         let up = figures::text(self.up);
-        write!(f, "serving again {up} after the start, {acknowledged} writes acknowledged ")?;
-        write!(f, "and all there, {unknown} unknown")
+        write!(f, "serving again {up} after the start, {}, none lost", self.writes)
     }
 }
 
@@ -69,7 +66,7 @@ impl fmt::Display for Round {
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let mut failures = 0;
     if line.rounds > 0 {
-        failures += kills(line).await?;
+        failures += kills(line, "all killed", line.rounds, None).await?;
     }
     if line.damages > 0 {
         failures += figures::failed("damage to one of three", damage_one_of_three(line).await);
@@ -80,7 +77,12 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
         failures += full.failed;
     }
     if line.power > 0 {
-        failures += power_cuts(line).await?;
+        match disks::Image::make(1024 * 1024 * 1024).await {
+            Ok(image) => failures += kills(line, "power cut", line.power, Some(&image)).await?,
+            Err(why) => {
+                figures::left_out(format!("power cuts, because no file system can be made: {why}"))
+            }
+        }
     }
     Ok(figures::exit(failures))
 }
@@ -91,12 +93,8 @@ const CONFIG: &str = "[consensus]\nsnapshot_log_bytes = \"64 KiB\"\n";
 /// Starts nodes whose data lies in `folder`, or in the cluster's own if there is none.
 async fn durable(count: usize, folder: Option<&Path>) -> Outcome<Cluster> {
     Cluster::start_with(count, |index, options, own| {
-        let (data, config) = (data_of(folder.unwrap_or(own), index), own.join("durable.toml"));
-        std::fs::write(&config, CONFIG)?;
-        let pairs = [("--data-dir", data), ("--config", config)];
-        options.more =
-            pairs.map(|(flag, path)| [flag.to_owned(), path.display().to_string()]).concat();
-        Ok(())
+        options.keep_in(&data_of(folder.unwrap_or(own), index));
+        options.configure(own, CONFIG)
     })
     .await
 }
@@ -120,42 +118,42 @@ async fn kill_all(cluster: &mut Cluster) -> Outcome {
 
 /// Reads everything back through every node.
 async fn check(cluster: &Cluster, records: &[Record]) -> Outcome {
-    for address in cluster.resp() {
-        load::check(address, records).await?;
-    }
-    Ok(())
+    load::check(&cluster.endpoints(), records, None).await.map(drop)
 }
 
-async fn kills(line: &Line) -> Outcome<usize> {
-    let mut cluster = durable(3, None).await?;
-    let first = ids(&cluster);
-    let mut all = Vec::new();
-    let rounds = figures::rounds("all killed", line.rounds, async |number| {
-        let load = Writers::start(&cluster.resp(), line.writers, number * ROUND);
+/// Kills all three nodes under load, again and again. With an image, their data is on it, and its power is cut first.
+async fn kills(
+    line: &Line,
+    name: &str,
+    count: usize,
+    image: Option<&disks::Image>,
+) -> Outcome<usize> {
+    let mut cluster = durable(3, image.map(disks::Image::folder)).await?;
+    let (first, mut all) = (ids(&cluster), Vec::new());
+    let rounds = figures::rounds(name, count, async |number| {
+        let load = Writers::at(&cluster.endpoints(), line.writers, number * ROUND);
         // Between 0.3 and 1.2 seconds, so that the kill meets every stage of a log and of its snapshots.
         sleep(Duration::from_millis(300 + (number as u64 * 373) % 900)).await;
+        image.map_or(Ok(()), disks::Image::cut)?;
         kill_all(&mut cluster).await?;
-        let records = load.finish().await?;
+        let records = load.finish().await;
+        cluster.nodes.clear();
+        if let Some(image) = image {
+            wait_for("the file system to come back", START, || async { image.mount_again() })
+                .await?;
+        }
         let start = Instant::now();
         cluster.start_again().await?;
         let up = start.elapsed();
-        if ids(&cluster) != first {
-            return Err(Failure::new(format!("ids {first:?} became {:?}", ids(&cluster))));
-        }
+        ensure(ids(&cluster) == first, || format!("ids {first:?} became {:?}", ids(&cluster)))?;
         check(&cluster, &records).await?;
-        let total = load::total(&records);
+        let writes = load::summary(&records);
         all.extend(records);
-        Ok(Round { total, up })
+        Ok(Round { writes, up })
     })
     .await;
-    rounds.figure("from the start of three durable nodes until all serve", |round| Some(round.up));
-    let last = check(&cluster, &all).await;
-    if last.is_ok() {
-        let total = load::total(&all);
-        let count = total.acknowledged;
-        figures::note(format!("after all kills: all {count} acknowledged writes are there"));
-    }
-    Ok(rounds.failed + figures::failed("after all kills", last))
+    rounds.figure(&format!("{name}: from the start until all serve"), |round| Some(round.up));
+    Ok(rounds.failed + figures::failed(&format!("{name}, at the end"), check(&cluster, &all).await))
 }
 
 /// Writes enough for some snapshots, and a little more.
@@ -179,9 +177,9 @@ async fn damage_one_of_three(line: &Line) -> Outcome {
     for kind in KINDS.into_iter().take(line.damages) {
         for at in 0.. {
             number += 1;
-            let load = Writers::start(&cluster.resp(), line.writers, number * ROUND);
+            let load = Writers::at(&cluster.endpoints(), line.writers, number * ROUND);
             fill(&cluster).await?;
-            all.extend(load.finish().await?);
+            all.extend(load.finish().await);
             kill_all(&mut cluster).await?;
             let what = strike(&folder, at, kind)?;
             let Some(what) = what else {
@@ -260,10 +258,10 @@ async fn damage_a_node_alone(line: &Line) -> Outcome {
         for at in 0.. {
             let mut cluster = durable(1, None).await?;
             let folder = data_of(cluster.folder.path(), 0);
-            let load = Writers::start(&cluster.resp(), line.writers, 0);
+            let load = Writers::at(&cluster.endpoints(), line.writers, 0);
             fill(&cluster).await?;
             kill_all(&mut cluster).await?;
-            let records = load.finish().await?;
+            let records = load.finish().await;
             let Some(what) = strike(&folder, at, kind)? else { break };
             let Some(options) = cluster.options.first() else { break };
             let process = Node::spawn(&cluster.program, options, cluster.folder.path())?;
@@ -288,16 +286,16 @@ fn total(records: &[Record]) -> usize {
 
 /// Returns how many acknowledged writes are missing, which must be the last ones of each writer.
 async fn lost_end(node: &Node, records: &[Record]) -> Outcome<usize> {
-    let mut count = 0;
+    let (mut client, mut count) = (node.client().await?, 0);
     for record in records {
-        let lost = load::lost(node.resp, record).await?;
+        let lost = record.lost(&mut client).await?;
         let end = record.acknowledged.len() - lost.len();
         if record.acknowledged.get(end..) != Some(&lost[..]) {
             let text = format!("writer {} misses writes that are not its last ones", record.id);
             return Err(Failure::new(text));
         }
         count += lost.len();
-        load::count(node.resp, record, lost.len() as u64 + 1).await?;
+        record.count(&mut client, lost.len() + 1).await?;
     }
     Ok(count)
 }
@@ -318,13 +316,12 @@ impl fmt::Display for Full {
 async fn full_disk(line: &Line) -> Outcome<Full> {
     let small = disks::Small::mount(disks::SMALL)?;
     let mut cluster = Cluster::start_with(3, |index, options, own| {
-        let data = data_of(if index == 0 { small.folder() } else { own }, index);
-        options.more = vec!["--data-dir".into(), data.display().to_string()];
+        options.keep_in(&data_of(if index == 0 { small.folder() } else { own }, index));
         Ok(())
     })
     .await?;
-    let load = Writers::start(&cluster.resp(), line.writers, 0);
-    let survivors: Vec<_> = cluster.resp().into_iter().enumerate().skip(1).collect();
+    let load = Writers::at(&cluster.endpoints(), line.writers, 0);
+    let survivors = cluster.endpoints().split_off(1);
     let mut filler = cluster.nodes.get(1).ok_or_else(|| Failure::new("no node"))?.client().await?;
     let Some(victim) = cluster.nodes.first_mut() else { return Err(Failure::new("no node")) };
     let (value, mut after) = (vec![b'x'; 64 * 1024], 0);
@@ -342,51 +339,7 @@ async fn full_disk(line: &Line) -> Outcome<Full> {
         filler.call(&[b"SET", key.as_bytes(), &value]).await?;
         after += 1;
     };
-    failover::recover(&survivors).await?;
-    let records = load.finish().await?;
-    for (_, address) in &survivors {
-        load::check(*address, &records).await?;
-    }
+    load::recover(&survivors).await?;
+    load::check(&survivors, &load.finish().await, None).await?;
     Ok(Full { why, after })
-}
-
-/// Cuts the power of one disk that holds the data of all three nodes.
-async fn power_cuts(line: &Line) -> Outcome<usize> {
-    let image = match disks::Image::make(1024 * 1024 * 1024).await {
-        Ok(image) => image,
-        Err(failure) => {
-            figures::left_out(format!("power cuts, because no file system can be made: {failure}"));
-            return Ok(0);
-        }
-    };
-    let mut cluster = durable(3, Some(image.folder())).await?;
-    let first = ids(&cluster);
-    let mut all = Vec::new();
-    let rounds = figures::rounds("power cut", line.power, async |number| {
-        let load = Writers::start(&cluster.resp(), line.writers, number * ROUND);
-        sleep(Duration::from_millis(300 + (number as u64 * 373) % 900)).await;
-        image.cut()?;
-        kill_all(&mut cluster).await?;
-        let records = load.finish().await?;
-        cluster.nodes.clear();
-        wait_for("the file system to come back", START, || {
-            let mounted = image.mount_again();
-            async move { mounted }
-        })
-        .await?;
-        let start = Instant::now();
-        cluster.start_again().await?;
-        let up = start.elapsed();
-        if ids(&cluster) != first {
-            return Err(Failure::new(format!("ids {first:?} became {:?}", ids(&cluster))));
-        }
-        check(&cluster, &records).await?;
-        let total = load::total(&records);
-        all.extend(records);
-        Ok(Round { total, up })
-    })
-    .await;
-    let last = check(&cluster, &all).await;
-    cluster.nodes.clear();
-    Ok(rounds.failed + figures::failed("after all power cuts", last))
 }

@@ -107,10 +107,7 @@ impl Line {
 pub async fn run(line: &Line) -> Outcome {
     let mut group = Group::new(Plan { config: line.config(), ..Plan::default() })?;
     let result = all(line, &mut group).await;
-    if result.is_err() {
-        figures::note(format!("logs are kept in {}", group.keep().display()));
-    }
-    result
+    group.with_logs(result)
 }
 
 /// What a run has shown.

@@ -16,9 +16,7 @@ use super::load::{Load, number_of, watch};
 use super::{CHANNEL, Line, Turn, judge, judge_memory};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
-use crate::harness::process::FORM_DEADLINE;
 use crate::harness::whole::Whole;
-use crate::scenario::bound::embed;
 
 /// How long a message may take when one is due.
 const DEADLINE: Duration = Duration::from_secs(10);
@@ -28,14 +26,11 @@ const READERS: usize = 2;
 /// Measures both policies.
 pub(super) async fn run(line: &Line) -> Outcome {
     let cluster = line.cluster().await?;
-    let seeds: Vec<_> = cluster.nodes.iter().map(|node| node.cluster).collect();
-    let mut config = embed::config(&seeds, &cluster.folder.path().join("secret"));
+    let mut config = quorate::Config::default();
     config.pubsub.subscriber.hard = format!("{} MiB", line.hard)
         .parse()
         .map_err(|error| Failure::new(format!("--hard: {error}")))?;
-    let node = Node::start(config).await.map_err(|error| Failure::new(error.to_string()))?;
-    let ready = timeout(FORM_DEADLINE, node.ready()).await;
-    ready.map_err(|_| Failure::new("the node inside this program did not become ready"))?;
+    let node = cluster.join_inside(config).await?;
     let load = Load::start(&cluster, line).await?;
     let readers = Readers::start(&node, &load.counter()).await?;
     load.warm(line.time()).await?;

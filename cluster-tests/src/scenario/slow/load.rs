@@ -14,7 +14,7 @@ use super::{CHANNEL, Line};
 use crate::harness::client::{Client, encode};
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::heard::{Heard, hear, subscribe};
-use crate::harness::process::{Cluster, Node};
+use crate::harness::process::{Cluster, Node, resident};
 use crate::harness::whole::Whole;
 
 /// How many PUBLISH go into one write.
@@ -242,12 +242,4 @@ impl Watch {
         let peak = self.task.await.map_err(|error| Failure::new(error.to_string()))?;
         Ok(Memory { before: self.before, peak, after: resident(self.pid)? })
     }
-}
-
-/// Reads how much memory a process holds resident, in bytes.
-fn resident(pid: u32) -> Outcome<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
-    let kib = line.and_then(|rest| rest.split_whitespace().next()?.parse::<u64>().ok());
-    kib.map(|kib| kib * 1024).ok_or_else(|| Failure::new("no VmRSS in /proc"))
 }

@@ -71,14 +71,9 @@ impl Line {
     }
 
     async fn cluster(&self) -> Outcome<Cluster> {
-        let hard = self.hard;
-        Cluster::start_with(self.nodes, |_, options, folder| {
-            let config = folder.join("slow.toml");
-            std::fs::write(&config, format!("[resp]\noutput_pubsub_hard_max = \"{hard} MiB\"\n"))?;
-            options.more = vec!["--config".to_owned(), config.display().to_string()];
-            Ok(())
-        })
-        .await
+        let config = format!("[resp]\noutput_pubsub_hard_max = \"{} MiB\"\n", self.hard);
+        Cluster::start_with(self.nodes, |_, options, folder| options.configure(folder, &config))
+            .await
     }
 }
 

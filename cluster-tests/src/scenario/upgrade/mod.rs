@@ -12,7 +12,8 @@ use serde_json::Value;
 
 use self::load::Load;
 use crate::harness::chance::Chance;
-use crate::harness::failure::{Failure, Outcome};
+use crate::harness::failure::{Failure, Outcome, ensure};
+use crate::harness::figures::figure;
 use crate::harness::process::status;
 use crate::harness::process::{Group, Plan, wait_for};
 
@@ -49,21 +50,14 @@ pub struct Line {
 ///
 /// # Errors
 /// When a command fails, a write is lost, or a step does not end as it must.
-#[expect(clippy::print_stdout, reason = "a tool for a terminal")]
 pub async fn run(line: &Line) -> Outcome {
     for kind in line.only.iter().copied() {
         let group = Group::new(Plan { durable: kind == Kind::DataFolders, ..Plan::default() })?;
         let (released, chance) = (line.from.canonicalize()?, Chance::new(None));
         let mut fleet = Fleet { kind, group, released, chance, load: Load::new() };
-        match fleet.all_steps().await {
-            Ok(count) => {
-                println!("figure: upgrade of {kind:?}: {count} commands, none failed, linearizable")
-            }
-            Err(failure) => {
-                println!("logs are kept in {}", fleet.group.keep().display());
-                return Err(failure.during(format!("{kind:?}")));
-            }
-        }
+        let played = fleet.all_steps().await.map_err(|it| it.during(format!("{kind:?}")));
+        let count = fleet.group.with_logs(played)?;
+        figure(format!("upgrade of {kind:?}: {count} commands, none failed, linearizable"));
     }
     Ok(())
 }
@@ -80,10 +74,6 @@ struct Fleet {
 enum Program {
     Old,
     New,
-}
-
-fn must(holds: bool, text: impl FnOnce() -> String) -> Outcome {
-    if holds { Ok(()) } else { Err(Failure::new(text())) }
 }
 
 impl Fleet {
@@ -154,7 +144,7 @@ impl Fleet {
                 // A refusal is remembered for a second.
                 wait_for(&words, PATIENCE, || async {
                     let reply = self.ask(new, NEW_COMMAND).await?;
-                    must(reply.contains(&words), || format!("n{new} answered {reply}"))
+                    ensure(reply.contains(&words), || format!("n{new} answered {reply}"))
                 })
                 .await?;
             }
@@ -173,7 +163,7 @@ impl Fleet {
         for node in self.group.open() {
             wait_for(pointer, PATIENCE, || async {
                 let found = status(node.http).await?.pointer(pointer).cloned();
-                must(found.as_ref() == Some(value), || format!("n{} has {found:?}", node.slot))
+                ensure(found.as_ref() == Some(value), || format!("n{} has {found:?}", node.slot))
             })
             .await?;
         }
@@ -192,7 +182,7 @@ impl Fleet {
             let line = format!("QUORATE.SET {name} {}", value.replace(' ', ""));
             wait_for(&line, PATIENCE, || async {
                 let reply = self.ask(2, &line).await?;
-                must(reply == "OK", || reply.clone())
+                ensure(reply == "OK", || reply.clone())
             })
             .await?;
             self.expect_status(&format!("/cluster/settings/{name}"), &value.into()).await?;
@@ -200,7 +190,7 @@ impl Fleet {
             self.load.go_on().await?;
         }
         let reply = self.ask(4, "SETRANGE large 1048576 x").await?;
-        must(reply.contains("limit 1048576"), || reply.clone())?;
+        ensure(reply.contains("limit 1048576"), || reply.clone())?;
         self.group.configure("[cluster]\nheartbeat_interval = \"80ms\"\n");
         for slot in SLOTS {
             self.expect_status("/cluster/settings/heartbeat_interval", &"60ms".into()).await?;

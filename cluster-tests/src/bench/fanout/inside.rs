@@ -1,186 +1,69 @@
-//! Programs that embed a node, each with listeners of its own and one with the publisher: no client and no port.
+//! Listeners and a publisher inside programs that embed a node, so that no client and no port is measured.
 //!
-//! Owns: the processes, what they are told over a connection of their own, the pace among them. Does not own: figures.
-//! Invariant: as with clients, the publisher is never more than the window ahead of the slowest listener of all processes; they
-//! tell it by messages on a channel beside.
+//! Invariant: as with clients, the publisher is never more than the window ahead of the slowest listener. Each process reports
+//! its slowest on a second channel. The orders come as `FANOUT ORDER`:
 //!
 //! ```text
-//! listen CHANNEL COUNT EVERY                     ok        tells every EVERY messages how far the slowest here is
-//! publish CHANNEL PROCESSES PACE MILLISECONDS    published COUNT MICROSECONDS
-//! quiet                                          counts N N N      ends the listeners
+//! listen CHANNEL COUNT EVERY PLACE               nothing; reports each EVERY messages how far the slowest here is
+//! publish CHANNEL PROCESSES PACE MILLISECONDS    COUNT MICROSECONDS
+//! quiet                                          what each listener has got; ends the listeners
 //! ```
-#![expect(clippy::print_stdout, reason = "the line tells where this program is to be asked")]
 
-use std::net::SocketAddr;
-use std::path::PathBuf;
-use std::process::{Command, ExitCode};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use clap::Args;
 use quorate::Node;
 use quorate::pubsub::{Delivery, Draft, Kind, Subscriber};
-use tempfile::TempDir;
-use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufStream};
-use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
 use super::dialect::{number, payload};
+use super::drive::Plan;
 use super::{Pace, Shown};
-use crate::harness::failure::{Failure, Outcome};
-use crate::harness::process::{
-    FORM_DEADLINE, Process, binary, free_addresses, keygen, restrict, wait_for,
-};
-use crate::scenario::bound::embed::config;
+use crate::harness::client::{Arrival, Client, encode};
+use crate::harness::failure::{Failure, Outcome, ensure};
+use crate::harness::reply::Reply;
 
 /// How long anything may stand still before the measurement has failed.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// The command line of one of the programs.
-#[derive(Debug, Args)]
-pub struct Line {
-    /// Where this one listens
-    #[arg(long)]
-    listen: SocketAddr,
-    /// All of them
-    #[arg(long, required = true)]
-    seed: Vec<SocketAddr>,
-    /// The file with the cluster secret
-    #[arg(long)]
-    secret_file: PathBuf,
-}
-
-/// The programs.
-#[derive(Debug)]
-pub struct Programs {
-    /// The processes.
-    pub processes: Vec<Process>,
-    controls: Vec<BufStream<TcpStream>>,
-    _folder: TempDir,
-}
-
-impl Programs {
-    /// Starts `count` of them as one cluster.
-    ///
-    /// # Errors
-    /// When they are not ready within [`FORM_DEADLINE`].
-    pub async fn start(count: usize) -> Outcome<Self> {
-        let folder = tempfile::tempdir()?;
-        let secret_file = folder.path().join("secret");
-        std::fs::write(&secret_file, keygen(&binary()?)?)?;
-        restrict(&secret_file)?;
-        let listens = free_addresses(count)?;
-        let mut processes = Vec::new();
-        for (place, listen) in listens.iter().enumerate() {
-            let mut command = Command::new(std::env::current_exe()?);
-            command.arg("fanout-program").arg("--listen").arg(listen.to_string());
-            command.arg("--secret-file").arg(&secret_file);
-            listens.iter().for_each(|seed| {
-                command.arg("--seed").arg(seed.to_string());
-            });
-            processes.push(Process::start(&format!("p{place}"), command, folder.path())?);
-        }
-        let mut controls = Vec::new();
-        for process in &processes {
-            let control = wait_for("a program", FORM_DEADLINE, || async {
-                let output = process.output();
-                let address = output.strip_prefix("control ").and_then(|rest| rest.lines().next());
-                let address = address.ok_or_else(|| Failure::new(process.log_end()))?;
-                Ok(TcpStream::connect(address).await?)
-            });
-            controls.push(BufStream::new(control.await?));
-        }
-        Ok(Self { processes, controls, _folder: folder })
+/// Measures the programs at `plan.servers`; the first one publishes.
+pub(super) async fn measure(plan: Plan) -> Outcome<Shown> {
+    let Plan { servers, listeners, channel, pace, time, .. } = plan;
+    let (count, mut clients) = (servers.len(), Vec::new());
+    for (place, server) in servers.into_iter().enumerate() {
+        let mut client = Client::connect(server).await?;
+        let (each, every) = (listeners / count, pace.told_every);
+        order(&mut client, &format!("listen {channel} {each} {every} {place}")).await?;
+        clients.push(client);
     }
-
-    /// Measures with `each` listeners in each process; the first one publishes.
-    ///
-    /// # Errors
-    /// When a process fails, or a message is missing.
-    pub async fn measure(
-        &mut self,
-        channel: &str,
-        each: usize,
-        pace: Pace,
-        time: Duration,
-    ) -> Outcome<Shown> {
-        let count = self.controls.len();
-        for control in &mut self.controls {
-            ask(control, &format!("listen {channel} {each} {}", pace.told_every)).await?;
-        }
-        let Some(first) = self.controls.first_mut() else { return Err(Failure::new("none")) };
-        let time = time.as_millis();
-        let told = ask(first, &format!("publish {channel} {count} {pace} {time}")).await?;
-        let numbers = numbers(&told, "published")?;
-        let [published, micros] = numbers[..] else { return Err(Failure::new(told)) };
-        for control in &mut self.controls {
-            let told = ask(control, "quiet").await?;
-            if self::numbers(&told, "counts")? != vec![published; each] {
-                return Err(Failure::new(format!("{published} published, and {told}")));
-            }
-        }
-        let elapsed = Duration::from_micros(micros);
-        Ok(Shown { published, listeners: each * count, elapsed })
-    }
-}
-
-async fn ask(control: &mut BufStream<TcpStream>, line: &str) -> Outcome<String> {
-    let exchange = async {
-        control.write_all(format!("{line}\n").as_bytes()).await?;
-        control.flush().await?;
-        let mut answer = String::new();
-        control.read_line(&mut answer).await?;
-        Ok::<_, Failure>(answer.trim().to_owned())
+    let publish = format!("publish {channel} {count} {pace} {}", time.as_millis());
+    let [published, micros] = order(&mut clients[0], &publish).await?[..] else {
+        return Err(Failure::new("the publisher reports no count"));
     };
-    let answer = timeout(PATIENCE * 3, exchange).await;
-    let answer = answer.map_err(|_| Failure::new(format!("no answer to '{line}'")))??;
-    match answer.strip_prefix("failed ") {
-        Some(text) => Err(Failure::new(text)),
-        None => Ok(answer),
+    for client in &mut clients {
+        let got = order(client, "quiet").await?;
+        let is_all = got == vec![published; listeners / count];
+        ensure(is_all, || format!("{published} were published, and listeners got {got:?}"))?;
     }
+    Ok(Shown { published, listeners, elapsed: Duration::from_micros(micros) })
 }
 
-fn numbers(line: &str, word: &str) -> Outcome<Vec<u64>> {
-    let numbers = line.strip_prefix(word).map(str::split_whitespace);
-    let numbers = numbers.and_then(|rest| rest.map(|text| text.parse().ok()).collect());
-    numbers.ok_or_else(|| Failure::new(format!("'{line}' is no '{word}'")))
+/// Gives an order, and returns the numbers of the answer.
+async fn order(client: &mut Client, line: &str) -> Outcome<Vec<u64>> {
+    client.send(&encode(&[b"FANOUT", line.as_bytes()])).await?;
+    let arrival = client.next(PATIENCE * 3).await?;
+    let Arrival::Reply(Reply::Bulk(text)) = &arrival else {
+        return Err(Failure::new(format!("'{line}' gave {arrival:?}")));
+    };
+    Ok(String::from_utf8_lossy(text).split(' ').filter_map(|word| word.parse().ok()).collect())
 }
 
-/// Runs one of the programs until it is killed.
-///
-/// # Errors
-/// When the node does not start.
-pub async fn run(line: &Line) -> Outcome<ExitCode> {
-    let mut config = config(&line.seed, &line.secret_file);
-    config.node.listen = line.listen;
-    config.cluster.bootstrap_expect = u16::try_from(line.seed.len()).unwrap_or(u16::MAX);
-    let node = Node::start(config).await.map_err(|error| Failure::new(error.to_string()))?;
-    node.ready().await;
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    println!("control {}", listener.local_addr()?);
-    let (stream, _) = listener.accept().await?;
-    let place = line.seed.iter().position(|seed| *seed == line.listen).unwrap_or_default();
-    let mut program = Program { node, place: place as u64, group: None };
-    let mut control = BufStream::new(stream);
-    loop {
-        let mut line = String::new();
-        if control.read_line(&mut line).await? == 0 {
-            return Ok(ExitCode::SUCCESS);
-        }
-        let answer = program.take(line.trim()).await;
-        let answer = answer.unwrap_or_else(|failure| format!("failed {failure}"));
-        control.write_all(format!("{answer}\n").as_bytes()).await?;
-        control.flush().await?;
-    }
-}
-
-/// One of the programs.
-struct Program {
+/// The part that runs inside each program.
+pub(crate) struct Program {
     node: Node,
-    place: u64,
     group: Option<Group>,
 }
 
@@ -199,15 +82,19 @@ struct Counts {
 }
 
 impl Program {
-    async fn take(&mut self, line: &str) -> Outcome<String> {
+    pub(crate) fn new(node: &Node) -> Self {
+        Self { node: node.clone(), group: None }
+    }
+
+    pub(crate) async fn follow(&mut self, line: &str) -> Outcome<String> {
         let words: Vec<&str> = line.split_whitespace().collect();
         let number = |text: &str| {
             text.parse::<u64>().map_err(|_| Failure::new(format!("{text} is no number")))
         };
         match words[..] {
-            ["listen", channel, count, every] => {
-                self.listen(channel, number(count)?, number(every)?).await?;
-                Ok("ok".to_owned())
+            ["listen", channel, count, every, place] => {
+                self.listen(channel, number(count)?, number(every)?, number(place)?).await?;
+                Ok(String::new())
             }
             ["publish", channel, processes, window, step, is_answered, every, time] => {
                 let pace = Pace {
@@ -219,14 +106,14 @@ impl Program {
                 let time = Duration::from_millis(number(time)?);
                 let processes = usize::try_from(number(processes)?).unwrap_or(usize::MAX);
                 let (published, elapsed) = self.publish(channel, processes, pace, time).await?;
-                Ok(format!("published {published} {}", elapsed.as_micros()))
+                Ok(format!("{published} {}", elapsed.as_micros()))
             }
             ["quiet"] => self.quiet().await,
             _ => Err(Failure::new(format!("'{line}' is nothing that it could do"))),
         }
     }
 
-    async fn listen(&mut self, channel: &str, count: u64, told_every: u64) -> Outcome {
+    async fn listen(&mut self, channel: &str, count: u64, told_every: u64, own: u64) -> Outcome {
         let received = (0..count).map(|_| AtomicU64::new(0)).collect();
         let counts = Arc::new(Counts { received, told_every, told: AtomicU64::new(0) });
         let mut tasks = JoinSet::new();
@@ -234,7 +121,6 @@ impl Program {
             let subscriber = subscribe(&self.node, channel).await?;
             let (node, counts) = (self.node.clone(), Arc::clone(&counts));
             let acks = acks(channel);
-            let own = self.place;
             tasks.spawn(async move {
                 count_messages(&subscriber, &counts, place, |least| {
                     let tell = [own.to_be_bytes(), least.to_be_bytes()].concat();
@@ -258,7 +144,7 @@ impl Program {
         tasks.shutdown().await;
         let counts: Vec<String> =
             counts.received.iter().map(|count| count.load(Ordering::Acquire).to_string()).collect();
-        Ok(format!("counts {}", counts.join(" ")))
+        Ok(counts.join(" "))
     }
 
     async fn publish(

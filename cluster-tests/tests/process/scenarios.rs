@@ -1,16 +1,13 @@
-//! One round of each kind of `cluster-tests rendezvous`, and kills of `bound`, as a gate; more rounds measure, these only check.
-//!
-//! Owns: nothing but the calls. Invariant: two clusters of processes that should be in one fail here.
+//! A few rounds of the scenarios `rendezvous`, `bound` and `failover`. More rounds measure; these only check.
 
 use std::time::Duration;
 
 use cluster_tests::harness::failure::Outcome;
 use cluster_tests::scenario::bound::{Hold, kill_node};
 use cluster_tests::scenario::rendezvous::{at_once_and_again, first_killed, pair};
-use tokio::sync::Mutex;
+use cluster_tests::scenario::schedule::failover::kill_once;
 
-/// Held by each test, so that their processes do not take the processor from each other.
-static TURN: Mutex<()> = Mutex::const_new(());
+use crate::TURN;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn eight_that_start_at_once_are_one_cluster_also_after_kills() -> Outcome {
@@ -40,6 +37,17 @@ async fn what_a_killed_process_had_bound_is_gone_long_before_its_session_times_o
     for number in [0, 1] {
         let round = kill_node(hold, number).await?;
         assert!(round.gone < Duration::from_secs(1), "{round}");
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_acknowledged_write_is_lost_with_the_leader() -> Outcome {
+    let _turn = TURN.lock().await;
+    for _ in 0..2 {
+        let round = kill_once().await?;
+        let acknowledged: usize = round.records.iter().map(|record| record.times.len()).sum();
+        assert!(acknowledged > 100, "{round}");
     }
     Ok(())
 }

@@ -7,6 +7,7 @@ use std::fmt;
 use std::path::Path;
 use std::time::Duration;
 
+use crate::check::report;
 use crate::check::report::plot::{self, Sample, Unit};
 use crate::harness::failure::Outcome;
 use crate::harness::figures::{quantile, text};
@@ -14,9 +15,9 @@ use crate::harness::figures::{quantile, text};
 /// The gaps of rounds of one kind.
 #[derive(Debug, Clone)]
 pub(super) struct Spread {
-    pub(super) name: String,
+    name: String,
     /// Invariant: sorted.
-    pub(super) gaps: Vec<Duration>,
+    gaps: Vec<Duration>,
     /// The same in the order of the rounds.
     rounds: Vec<Duration>,
 }
@@ -56,7 +57,7 @@ pub(super) fn write(folder: &Path, spreads: &[Spread]) -> Outcome {
     parts.extend(
         spreads.iter().map(|spread| format!("<p>{}</p>", plot::escape(&spread.to_string()))),
     );
-    std::fs::write(folder.join("failover.html"), super::page("Failover", &parts))?;
+    std::fs::write(folder.join("failover.html"), report::page("Failover", &parts))?;
     let mut table = "kind,round,gap_ms\n".to_owned();
     for spread in spreads {
         for (number, gap) in spread.rounds.iter().enumerate() {

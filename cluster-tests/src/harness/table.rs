@@ -1,0 +1,84 @@
+//! The table that every benchmark prints: a row for each figure and a column for each side, in Markdown.
+//!
+//! `bench/figures.py` prints the same form. Invariant: a cell is the median of its values, with its ratio to the first column.
+
+use super::figures::note;
+
+/// The values of each cell, in the order in which rows and sides first came.
+#[derive(Debug, Default)]
+pub struct Table {
+    rows: Vec<String>,
+    sides: Vec<String>,
+    values: Vec<(usize, usize, f64)>,
+}
+
+fn place(names: &mut Vec<String>, name: &str) -> usize {
+    names.iter().position(|other| other == name).unwrap_or_else(|| {
+        names.push(name.to_owned());
+        names.len() - 1
+    })
+}
+
+impl Table {
+    /// Adds one measurement. The name of the row says its unit.
+    pub fn add(&mut self, row: &str, side: &str, value: f64) {
+        self.values.push((place(&mut self.rows, row), place(&mut self.sides, side), value));
+    }
+
+    /// Adds the median, the 99th percentile and the longest of `times` as three rows, unless there are none.
+    pub fn add_times(&mut self, row: &str, side: &str, mut times: Vec<std::time::Duration>) {
+        times.sort_unstable();
+        for (name, share) in [("median", 0.5), ("p99", 0.99), ("longest", 1.0)] {
+            if let Some(time) = super::figures::quantile(&times, share) {
+                self.add(&format!("{row}: {name}, µs"), side, time.as_secs_f64() * 1e6);
+            }
+        }
+    }
+
+    fn median(&self, cell: (usize, usize)) -> Option<f64> {
+        let own = self.values.iter().filter(|(row, side, _)| (*row, *side) == cell);
+        let mut values: Vec<f64> = own.map(|(_, _, value)| *value).collect();
+        values.sort_by(f64::total_cmp);
+        Some(f64::midpoint(*values.get(values.len() / 2)?, values[(values.len() - 1) / 2]))
+    }
+
+    fn text(&self) -> String {
+        let mut text =
+            format!("| | {} |\n|---|{}", self.sides.join(" | "), "--:|".repeat(self.sides.len()));
+        for (row, name) in self.rows.iter().enumerate() {
+            text += &format!("\n| {name} |");
+            let first = self.median((row, 0)).filter(|first| *first > 0.0);
+            for side in 0..self.sides.len() {
+                if let Some(value) = self.median((row, side)) {
+                    text += &format!(" {value:.*}", if value < 100.0 { 2 } else { 0 });
+                    if let Some(first) = first.filter(|_| side > 0) {
+                        text += &format!(" ({:.2}x)", value / first);
+                    }
+                }
+                text += " |";
+            }
+        }
+        text
+    }
+
+    /// Prints it.
+    pub fn print(&self) {
+        note(self.text());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cell_is_a_median_with_its_ratio_to_the_first_column() {
+        let mut table = Table::default();
+        for (side, value) in [("a", 900.0), ("b", 40.0), ("a", 100.0), ("b", 60.0), ("a", 200.0)] {
+            table.add("rate", side, value);
+        }
+        table.add("only b", "b", 1.5);
+        let rows = "| rate | 200 | 50.00 (0.25x) |\n| only b | | 1.50 |";
+        assert_eq!(table.text(), format!("| | a | b |\n|---|--:|--:|\n{rows}"));
+    }
+}

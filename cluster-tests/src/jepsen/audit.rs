@@ -1,0 +1,185 @@
+//! Replays the logs that the nodes have left on their disks, and proves that each batch changed the counters at most once.
+//!
+//! Invariant: a change is read from the state before and after an entry, and compared with what the entry asks for, so that
+//! neither vouches for itself.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+use quorate::command::{
+    Action, Command, CounterCommand, Entry, HashCommand, KeyCommand, Operation, Reply, Request,
+};
+use quorate::consensus::Store;
+use quorate::ids::{NodeId, SessionId};
+use quorate::keyspace::{Keyspace, Limits};
+use quorate::storage::RealDisk;
+
+use super::calls::request;
+use super::wire::Words;
+use super::workload::Workload;
+use crate::check::history::Call;
+use crate::harness::endpoint::read_number;
+use crate::harness::failure::{Failure, Outcome, ensure};
+use crate::harness::figures;
+use crate::harness::process::Group;
+
+/// Counters by their keys; one that is not there is 0.
+type Counts = BTreeMap<String, i64>;
+
+/// Reads the counters among `keys` at each node, kills the nodes, and audits each log. It must end with what was read.
+pub(super) async fn logs(group: &mut Group, keys: &BTreeSet<String>) -> Outcome {
+    if !group.is_durable() {
+        figures::left_out("the audit of the logs, because the nodes kept nothing on disk");
+        return Ok(());
+    }
+    let mut read = Vec::new();
+    for endpoint in group.open() {
+        let (mut client, mut counts) = (endpoint.open().await?, Counts::new());
+        for key in keys.iter().filter(|key| is_counter(key)) {
+            let words = words(key);
+            let words: Vec<&[u8]> = words.iter().map(Vec::as_slice).collect();
+            counts.insert(key.clone(), read_number(&mut client, &words).await?.cast_signed());
+        }
+        read.push(counts);
+    }
+    read.dedup();
+    let [read] = &read[..] else { return Err(Failure::new(format!("the nodes read {read:?}"))) };
+    ensure(!read.is_empty(), || "it needs the workload `counter`".to_owned())?;
+    let (slots, mut whole) = (group.slots(), 0);
+    group.kill_all(&slots).await?;
+    for slot in slots {
+        let strange = |error: quorate::storage::Error| Failure::new(format!("n{slot}: {error}"));
+        let disk = RealDisk::open(&group.data_folder(slot)).map_err(strange)?;
+        let store = Store::open(Arc::new(disk), NodeId::from_random(1)).map_err(strange)?;
+        let (first, mut keyspace) = store.snapshot(Limits::default()).map_err(strange)?;
+        let serials = replay(&mut keyspace, &store.entries(first));
+        let serials = serials.map_err(|failure| failure.during(format!("n{slot}")))?;
+        let last = counts(&keyspace, read.keys())?;
+        ensure(last == *read, || format!("the log of n{slot} ends with {last:?}, not {read:?}"))?;
+        whole += usize::from(first == 0);
+        let (applied, repeated) = (serials.applied.len(), serials.repeated);
+        figures::figure(format!(
+            "log of n{slot} from index {first}: {applied} batches changed a counter, each once; {repeated} were logged again"
+        ));
+    }
+    ensure(whole > 0, || "no node has kept the whole log".to_owned())
+}
+
+fn is_counter(key: &str) -> bool {
+    Workload::of(key) == Some(Workload::Counter)
+}
+
+/// The command that reads a counter.
+fn words(key: &str) -> Words {
+    request(key, &Call::Count).unwrap_or_default()
+}
+
+fn counts<'a>(keyspace: &Keyspace, keys: impl Iterator<Item = &'a String>) -> Outcome<Counts> {
+    let count = |key: &str| {
+        let words: Vec<Bytes> = words(key).into_iter().map(Bytes::from).collect();
+        let reply = keyspace.read(keyspace.now(), &Operation::new(0, Command::parse(&words).ok()?));
+        let Reply::Bulk(bytes) = &reply else { return (reply == Reply::Nil).then_some(0) };
+        std::str::from_utf8(bytes).ok()?.parse().ok()
+    };
+    let wrong = |key: &str| Failure::new(format!("{key} holds no number"));
+    keys.map(|key| Ok((key.clone(), count(key).ok_or_else(|| wrong(key))?))).collect()
+}
+
+/// What a request does to a counter: it adds an amount, or deletes it.
+#[expect(clippy::wildcard_enum_match_arm, reason = "no other command changes a counter")]
+fn change(request: &Request) -> Option<(String, Option<i64>)> {
+    let Request::One(operation) = request else { return None };
+    let (key, amount) = match &operation.command {
+        Command::Counter(CounterCommand::Add { key, amount }) => (key, Some(*amount)),
+        Command::Hash(HashCommand::Increment { key, increment, .. }) => (key, Some(*increment)),
+        Command::Key(KeyCommand::Delete { keys }) => (keys.first()?, None),
+        _ => return None,
+    };
+    let key = String::from_utf8_lossy(key).into_owned();
+    is_counter(&key).then_some((key, amount))
+}
+
+fn replay(keyspace: &mut Keyspace, entries: &[(u64, Entry)]) -> Outcome<Serials> {
+    let mut serials = Serials::default();
+    for (index, entry) in entries {
+        let Action::Batch { session, serial, requests, .. } = &entry.action else {
+            keyspace.apply(*index, entry);
+            continue;
+        };
+        let changes: Vec<_> = requests.iter().filter_map(change).collect();
+        let before = counts(keyspace, changes.iter().map(|(key, _)| key))?;
+        keyspace.apply(*index, entry);
+        let (after, mut asked) = (counts(keyspace, before.keys())?, before.clone());
+        for (key, amount) in changes {
+            asked.entry(key).and_modify(|count| *count = amount.map_or(0, |by| *count + by));
+        }
+        let noted = serials.note((*session, *serial), [&before, &after, &asked]);
+        noted.map_err(|failure| failure.during(format!("entry {index}")))?;
+    }
+    Ok(serials)
+}
+
+/// The batches of a log, by session and serial.
+#[derive(Debug, Default)]
+struct Serials {
+    seen: BTreeSet<(SessionId, u64)>,
+    applied: BTreeSet<(SessionId, u64)>,
+    repeated: usize,
+}
+
+impl Serials {
+    fn note(&mut self, name: (SessionId, u64), [before, after, asked]: [&Counts; 3]) -> Outcome {
+        self.repeated += usize::from(!self.seen.insert(name));
+        if before == after {
+            return Ok(());
+        }
+        ensure(self.applied.insert(name), || {
+            format!("the batch {name:?} changed a counter again")
+        })?;
+        ensure(after == asked, || format!("{before:?} became {after:?}, not {asked:?}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use quorate::ids::Placement;
+    use quorate::time::Timestamp;
+
+    use super::*;
+
+    #[test]
+    fn repeated_serials_are_counted_and_change_nothing() {
+        let at = Timestamp::from_millis(1);
+        let placement = Placement::new("a", "127.0.0.1:1".parse().unwrap());
+        let open = Action::Open { nonce: 1, node: NodeId::from_random(1), placement };
+        let mut entries = vec![(1, Entry { at, action: open })];
+        let keys = ["counter-1", "counter-2"].map(str::to_owned);
+        let increment = |key: &String| {
+            let words = request(key, &Call::Increment(2)).unwrap().into_iter().map(Bytes::from);
+            Request::One(Operation::new(0, Command::parse(&words.collect::<Vec<_>>()).unwrap()))
+        };
+        for (serial, index) in [1, 2, 1, 2, 3].into_iter().zip(2..) {
+            let requests = keys.iter().map(increment).collect();
+            let action = Action::Batch { session: SessionId(1), serial, acknowledged: 0, requests };
+            entries.push((index, Entry { at, action }));
+        }
+        let mut keyspace = Keyspace::new(Limits::default());
+        let serials = replay(&mut keyspace, &entries).unwrap();
+        assert_eq!((serials.applied.len(), serials.repeated), (3, 2));
+        assert!(counts(&keyspace, keys.iter()).unwrap().into_values().eq([6, 6]));
+    }
+
+    #[test]
+    fn a_serial_that_changes_a_counter_twice_or_wrongly_is_found() {
+        let mut serials = Serials::default();
+        let mut note = |serial, counts: [i64; 3]| {
+            let counts = counts.map(|count| Counts::from([("counter-1".to_owned(), count)]));
+            serials.note((SessionId(1), serial), counts.each_ref()).map_err(|it| it.to_string())
+        };
+        assert!(note(1, [0, 2, 2]).is_ok());
+        assert!(note(1, [2, 2, 4]).is_ok(), "repeated without effect");
+        assert!(note(1, [2, 4, 4]).unwrap_err().contains("again"));
+        assert!(note(2, [2, 3, 4]).unwrap_err().contains("became"));
+    }
+}

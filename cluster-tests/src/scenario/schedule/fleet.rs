@@ -1,0 +1,148 @@
+//! A fleet grows and shrinks while processes are killed at random.
+//!
+//! Invariant: two kills are at least `kill_every` apart, and none leaves fewer than two nodes.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::voters::Shortage;
+use super::{Timing, group, on_cluster, play};
+use crate::harness::chance::Chance;
+use crate::harness::failure::{Outcome, ensure};
+use crate::harness::figures::{self, text};
+use crate::harness::load::{Style, Writers};
+use crate::harness::process::Group;
+
+/// The command line.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Line {
+    /// The sizes that the fleet takes on, one after the other
+    #[arg(long, value_delimiter = ',', default_value = "1,3,7,20,5,1")]
+    sizes: Vec<usize>,
+    /// How long it keeps each size
+    #[arg(long, default_value_t = 40.0, value_name = "SECONDS")]
+    hold: f64,
+    /// The least time between two kills; a new process takes the place of each that was killed
+    #[arg(long, default_value_t = 15.0, value_name = "SECONDS")]
+    kill_every: f64,
+    /// How many nodes may be asked to leave, or started, at once
+    #[arg(long, default_value_t = 3)]
+    at_once: usize,
+    /// How many clients write
+    #[arg(long, default_value_t = 8)]
+    writers: usize,
+    /// The seed of what is left to chance
+    #[arg(long)]
+    rng_seed: Option<u64>,
+    /// How long other than three nodes may vote while at least three live: `voter_replace_after` and some slack
+    #[arg(long, default_value_t = 15.0, value_name = "SECONDS")]
+    voters_late: f64,
+    /// How long one client may be without an acknowledged write
+    #[arg(long, default_value_t = 5.0, value_name = "SECONDS")]
+    gap_max: f64,
+}
+
+/// Takes the fleet through its sizes, and prints the timeline.
+///
+/// # Errors
+/// When a write is lost, a client waits too long, or too few nodes vote for too long.
+pub async fn run(line: &Line) -> Outcome {
+    let (begun, chance) = (Instant::now(), Chance::new(line.rng_seed));
+    figures::note(format!("seed {}", chance.rng_seed()));
+    let next_kill = begun + Duration::from_secs_f64(line.kill_every);
+    let mut fleet = Fleet { line, chance, begun, next_slot: 2, next_kill };
+    on_cluster(&mut group("")?, [1, 1], async |group| {
+        let (endpoints, mut shortage) = (group.endpoints(), Shortage::default());
+        let writers = Writers::moving(Style::Roaming, line.writers, &endpoints, &mut fleet.chance);
+        let round = play(group, writers, Timing::seconds(0.0, 0.0), async |group| {
+            tokio::select! {
+                sized = fleet.take_sizes(group) => sized,
+                never = shortage.watch(&endpoints) => match never {},
+            }?;
+            Ok(group.slots())
+        });
+        let (round, longest) = (round.await?, shortage.longest);
+        figures::figure(format!("fleet {:?}: {round}", line.sizes));
+        figures::spread("time of a client between two acknowledged writes", round.waits());
+        figures::figure(format!("longest time without three live voters: {}", text(longest)));
+        round.waits_at_most(Duration::from_secs_f64(line.gap_max))?;
+        let limit = Duration::from_secs_f64(line.voters_late);
+        ensure(longest <= limit, || {
+            format!("{longest:?} without three voters; the limit is {limit:?}")
+        })
+    })
+    .await
+}
+
+struct Fleet<'a> {
+    line: &'a Line,
+    chance: Chance,
+    begun: Instant,
+    next_slot: usize,
+    next_kill: Instant,
+}
+
+impl Fleet<'_> {
+    async fn take_sizes(&mut self, group: &mut Group) -> Outcome {
+        for size in self.line.sizes.iter().copied() {
+            self.resize(group, size).await?;
+            let until = Instant::now() + Duration::from_secs_f64(self.line.hold);
+            while Instant::now() < until {
+                sleep(Duration::from_millis(100)).await;
+                group.all_run()?;
+                self.resize(group, size).await?;
+            }
+            group.settle(size.min(3), Duration::from_secs_f64(self.line.voters_late)).await?;
+        }
+        Ok(())
+    }
+
+    /// Starts or ends processes until `size` live, and kills one whenever that is due.
+    async fn resize(&mut self, group: &mut Group, size: usize) -> Outcome {
+        loop {
+            self.kill_if_due(group).await?;
+            let live = group.slots();
+            let count = live.len().abs_diff(size).min(self.line.at_once);
+            if count == 0 {
+                return Ok(());
+            } else if live.len() < size {
+                let slots: Vec<usize> = (self.next_slot..self.next_slot + count).collect();
+                self.next_slot += count;
+                group.start(&slots).await?;
+                self.note(group, &format!("started {slots:?}"));
+            } else {
+                let mut slots = BTreeSet::new();
+                while slots.len() < count {
+                    slots.extend(self.chance.pick(&live));
+                }
+                let slots = Vec::from_iter(slots);
+                group.leave(&slots).await?;
+                self.note(group, &format!("{slots:?} left"));
+            }
+        }
+    }
+
+    async fn kill_if_due(&mut self, group: &mut Group) -> Outcome {
+        let live = group.slots();
+        if Instant::now() < self.next_kill || live.len() < 3 {
+            return Ok(());
+        }
+        // Half of the kills hit the leader, which chance would seldom choose among twenty.
+        let leader = group.look().await.leader().map(|leader| leader.slot);
+        let victim = leader.filter(|_| self.chance.below(2) == 0);
+        let Some(victim) = victim.or_else(|| self.chance.pick(&live)) else { return Ok(()) };
+        group.kill(victim).await?;
+        let every = Duration::from_secs_f64(self.line.kill_every);
+        self.next_kill = Instant::now() + self.chance.between(every, every + every / 3);
+        let role = if leader == Some(victim) { ", the leader" } else { "" };
+        self.note(group, &format!("killed n{victim}{role}"));
+        Ok(())
+    }
+
+    fn note(&self, group: &Group, event: &str) {
+        let (seconds, live) = (self.begun.elapsed().as_secs_f64(), group.slots().len());
+        figures::note(format!("{seconds:7.1} s  {live:2} live  {event}"));
+    }
+}

@@ -1,0 +1,66 @@
+//! The leader leaves on purpose. How long do clients at the other nodes wait for a write?
+//!
+//! Invariant: at a node that stays, no write fails and no connection ends.
+
+use std::time::Duration;
+
+use super::{IDS, SETTLE_DEADLINE, Timing, group, on_cluster, play};
+use crate::harness::failure::{Outcome, ensure};
+use crate::harness::figures::{self, quantile};
+use crate::harness::load::Writers;
+
+/// The command line.
+#[derive(Debug, Clone, clap::Args)]
+pub struct Line {
+    /// How many leaders leave, one after the other; a new node takes the place of each
+    #[arg(long, default_value_t = 20)]
+    rounds: usize,
+    /// How many nodes there are before each leave
+    #[arg(long, default_value_t = 4)]
+    nodes: usize,
+    /// Clients at each node, which write one after the other
+    #[arg(long, default_value_t = 4)]
+    writers: usize,
+    /// How long the load goes on before and after each leave
+    #[arg(long, default_value_t = 1.0, value_name = "SECONDS")]
+    load: f64,
+    /// The median gap above which the run fails
+    #[arg(long, value_name = "MILLISECONDS")]
+    median_max: Option<u64>,
+}
+
+/// Plays all rounds on one cluster.
+///
+/// # Errors
+/// When a write is lost or fails, or the median gap is above the limit.
+pub async fn run(line: &Line) -> Outcome {
+    let (mut gaps, mut durations, voters) = (Vec::new(), Vec::new(), line.nodes.min(3));
+    on_cluster(&mut group("")?, [line.nodes, voters], async |group| {
+        for number in 1..=line.rounds {
+            let (leader, mut others) = (group.leader().await?, group.open());
+            others.retain(|endpoint| endpoint.slot != leader);
+            let writers = Writers::at(&others, line.writers, number * IDS);
+            let round =
+                play(group, writers, Timing::seconds(line.load, line.load), async |group| {
+                    durations.extend(group.leave(&[leader]).await?);
+                    Ok(vec![leader])
+                });
+            let round = round.await?;
+            round.has_no_errors()?;
+            let is_connected = round.records.iter().all(|record| record.cuts == 0);
+            ensure(is_connected, || "a node that stays closed a connection".to_owned())?;
+            gaps.push(round.gap()?);
+            figures::note(format!("leader leaves, round {number}: {round}"));
+            group.start(&[leader]).await?;
+            group.settle(voters, SETTLE_DEADLINE).await?;
+        }
+        Ok(())
+    })
+    .await?;
+    gaps.sort_unstable();
+    let median = quantile(&gaps, 0.5).unwrap_or_default();
+    figures::spread(&format!("write gap when the leader of {} nodes leaves", line.nodes), gaps);
+    figures::spread("time of a leave", durations);
+    let limit = line.median_max.map_or(Duration::MAX, Duration::from_millis);
+    ensure(median <= limit, || format!("the median gap of {median:?} exceeds {limit:?}"))
+}

@@ -1,0 +1,152 @@
+//! One runner for all scenarios that write, disturb the cluster and read back. Each schedule is a file here.
+//!
+//! Owns the order of a round and the conditions that all share. A schedule says what happens, and adds its own conditions.
+//! Invariant: a round passes only if every node that still runs takes writes again and has what was acknowledged.
+
+pub mod failover;
+pub mod fleet;
+pub mod leaves;
+pub mod rolling;
+mod spread;
+pub mod survivor;
+mod voters;
+
+use std::fmt;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::harness::failure::{Failure, Outcome, ensure};
+use crate::harness::figures::text;
+use crate::harness::load::{self, Record, Writers};
+use crate::harness::process::{Group, Plan, wait_for};
+
+/// How long a cluster may take to have all its voters.
+const SETTLE_DEADLINE: Duration = Duration::from_secs(60);
+/// The writers of two rounds on one cluster have ids this far apart.
+const IDS: usize = 10_000;
+
+/// The times of a round.
+#[derive(Debug, Clone, Copy)]
+struct Timing {
+    /// How long the load runs before the disturbance.
+    before: Duration,
+    /// How long it runs after all nodes take writes again.
+    after: Duration,
+    /// Writes that were acknowledged this shortly before the disturbance may be lost.
+    spared: Option<Duration>,
+}
+
+impl Timing {
+    fn seconds(before: f64, after: f64) -> Self {
+        let [before, after] = [before, after].map(Duration::from_secs_f64);
+        Self { before, after, spared: None }
+    }
+}
+
+/// What a round has shown.
+#[derive(Debug)]
+pub struct Round {
+    /// What each writer knows.
+    pub records: Vec<Record>,
+    /// The nodes that were disturbed.
+    victims: Vec<usize>,
+    /// The longest time between two acknowledged writes at another node, from the disturbance on.
+    gap: Option<Duration>,
+    /// How many spared writes are lost.
+    lost: usize,
+    /// When the load ended.
+    ended: Instant,
+}
+
+impl Round {
+    fn gap(&self) -> Outcome<Duration> {
+        self.gap.ok_or_else(|| Failure::new("a node acknowledged no write around the fault"))
+    }
+
+    /// Returns how long each writer waited from one acknowledged write to the next, or to the end.
+    fn waits(&self) -> Vec<Duration> {
+        let of = |record: &Record| {
+            let next = record.times.iter().skip(1).chain([&self.ended]);
+            record.times.iter().zip(next).map(|(from, to)| *to - *from).collect::<Vec<_>>()
+        };
+        self.records.iter().flat_map(of).collect()
+    }
+
+    /// Fails if a writer got an error, or no reply in time.
+    fn has_no_errors(&self) -> Outcome {
+        let first = self.records.iter().find_map(|record| record.error.as_ref());
+        first.map_or(Ok(()), |error| Err(Failure::new(format!("a write failed: {error}"))))
+    }
+
+    /// Fails if a writer waited longer than `limit`.
+    fn waits_at_most(&self, limit: Duration) -> Outcome {
+        let longest = self.waits().into_iter().max().unwrap_or_default();
+        ensure(longest <= limit, || format!("a client waited {longest:?}; the limit is {limit:?}"))
+    }
+}
+
+impl fmt::Display for Round {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Some(gap) = self.gap {
+            write!(f, "nodes {:?} hit, write gap {}, ", self.victims, text(gap))?;
+        }
+        write!(f, "{}, {} lost", load::summary(&self.records), self.lost)
+    }
+}
+
+/// Starts a cluster in the slots from 1 on, and plays `rounds` on it. Keeps the logs if that fails.
+async fn on_cluster<T>(
+    group: &mut Group,
+    [nodes, voters]: [usize; 2],
+    rounds: impl AsyncFnOnce(&mut Group) -> Outcome<T>,
+) -> Outcome<T> {
+    let played = async {
+        group.start(&(1..=nodes).collect::<Vec<_>>()).await?;
+        group.settle(voters, SETTLE_DEADLINE).await?;
+        wait_for("every node to know the voters", SETTLE_DEADLINE, || async {
+            let view = group.look().await;
+            let know = view.glimpses.iter().filter(|glimpse| glimpse.voters.len() == voters);
+            ensure(know.count() == nodes, || format!("{view:?}"))
+        })
+        .await?;
+        rounds(group).await
+    };
+    let outcome = played.await;
+    group.with_logs(outcome)
+}
+
+/// Prepares nodes on loopback with this configuration.
+fn group(config: &str) -> Outcome<Group> {
+    Group::new(Plan { config: config.to_owned(), ..Plan::default() })
+}
+
+/// Plays one round under the load of `writers`. `disturb` returns the nodes whose gaps do not count.
+async fn play(
+    group: &mut Group,
+    writers: Writers,
+    timing: Timing,
+    disturb: impl AsyncFnOnce(&mut Group) -> Outcome<Vec<usize>>,
+) -> Outcome<Round> {
+    writers.are_served().await?;
+    sleep(timing.before).await;
+    let begun = Instant::now();
+    let victims = disturb(group).await?;
+    load::recover(&group.open()).await?;
+    sleep(timing.after).await;
+    let ended = Instant::now();
+    let records = writers.finish().await;
+    group.all_run()?;
+    let spared = timing.spared.map(|spared| begun - spared..begun);
+    let lost = load::check(&group.open(), &records, spared).await?;
+    let others = group.slots().into_iter().filter(|slot| !victims.contains(slot));
+    let gaps: Option<Vec<Duration>> = others.map(|slot| load::gap(&records, slot, begun)).collect();
+    let gap = gaps.and_then(|gaps| gaps.into_iter().max());
+    Ok(Round { records, victims, gap, lost, ended })
+}
+
+/// Tells whether a write was acknowledged at this node within `time`.
+fn wrote(round: &Round, slot: usize, time: &std::ops::Range<Instant>) -> bool {
+    let here = round.records.iter().filter(|record| record.slot == slot);
+    here.flat_map(|record| &record.times).any(|at| time.contains(at))
+}

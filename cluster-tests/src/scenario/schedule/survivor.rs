@@ -1,0 +1,115 @@
+//! The majority on one host is killed or stopped, and the rest goes on by itself.
+//!
+//! Invariant: those that go on begin a new epoch, and a stopped process follows that epoch when it continues.
+
+use std::process::ExitCode;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use super::{Round, Timing, group, on_cluster, play, wrote};
+use crate::harness::endpoint::Endpoint;
+use crate::harness::failure::{Failure, Outcome, ensure};
+use crate::harness::figures;
+use crate::harness::load::Writers;
+use crate::harness::process::{Group, Signal, status, wait_for};
+
+/// Writes that were acknowledged this shortly before three of five died may have reached only the dead.
+const LAST_MOMENT: Duration = Duration::from_millis(200);
+/// How long a process is stopped, and after how much of that the other must take writes: twice the session timeout.
+const STALL: [Duration; 2] = [Duration::from_secs(6), Duration::from_secs(4)];
+
+/// The command line.
+#[derive(Debug, clap::Args)]
+pub struct Line {
+    /// How many times one of two processes is killed, the leader and the follower in turn
+    #[arg(long, default_value_t = 20)]
+    rounds: usize,
+    /// How many times three of five are killed
+    #[arg(long, default_value_t = 4)]
+    fives: usize,
+    /// How many times one of two is stopped and continued
+    #[arg(long, default_value_t = 2)]
+    stalls: usize,
+    /// Clients at each node, which write one after the other
+    #[arg(long, default_value_t = 4)]
+    writers: usize,
+}
+
+/// Plays all rounds. Every second one hits the leader.
+pub async fn run(line: &Line) -> ExitCode {
+    let mut failed = 0;
+    for (name, nodes, count) in
+        [("one of two killed", 2, line.rounds), ("three of five killed", 5, line.fives)]
+    {
+        let rounds =
+            figures::rounds(name, count, async |at| kill(nodes, line.writers, at).await).await;
+        rounds.figure(&format!("write gap with {name}"), |round| round.gap);
+        failed += rounds.failed;
+    }
+    let stalls = async |number| stop(line.writers, number).await;
+    figures::exit(failed + figures::rounds("one of two stopped", line.stalls, stalls).await.failed)
+}
+
+async fn kill(nodes: usize, writers: usize, number: usize) -> Outcome<Round> {
+    let config = if nodes == 5 { "[cluster]\nvoters_target = 5\n" } else { "" };
+    on_cluster(&mut group(config)?, [nodes, nodes], async |group| {
+        let first = group.leader().await? - 1 + number % 2;
+        let victims: Vec<usize> =
+            (0..nodes.div_ceil(2)).map(|at| (first + at) % nodes + 1).collect();
+        let before = epoch(&group.open()).await?;
+        let writers = Writers::at(&group.open(), writers, 0);
+        let spared = (nodes == 5).then_some(LAST_MOMENT);
+        let timing = Timing { spared, ..Timing::seconds(1.0, 1.0) };
+        let kill =
+            async |group: &mut Group| group.kill_all(&victims).await.map(|()| victims.clone());
+        let round = play(group, writers, timing, kill).await?;
+        let after = epoch(&group.open()).await?;
+        ensure(after > before, || format!("epoch {before} became {after}")).map(|()| round)
+    })
+    .await
+}
+
+async fn stop(writers: usize, number: usize) -> Outcome<Round> {
+    on_cluster(&mut group("")?, [2, 2], async |group| {
+        let victim = (group.leader().await? - 1 + number) % 2 + 1;
+        let mut other = group.open();
+        other.retain(|endpoint| endpoint.slot != victim);
+        let before = epoch(&group.open()).await?;
+        let writers = Writers::at(&group.open(), writers, 0);
+        let (mut during, mut alone) = (0, Instant::now()..Instant::now());
+        let round = play(group, writers, Timing::seconds(1.0, 1.0), async |group| {
+            group.signal(victim, Signal::Stop)?;
+            let stopped = Instant::now();
+            sleep(STALL[0]).await;
+            during = epoch(&other).await?;
+            alone = stopped + STALL[1]..Instant::now();
+            group.signal(victim, Signal::Cont).map(|()| vec![victim])
+        });
+        let round = round.await?;
+        let text = || "no write was acknowledged while one of two was stopped".to_owned();
+        ensure(wrote(&round, 3 - victim, &alone), text)?;
+        let after = epoch(&group.open()).await?;
+        let text =
+            || format!("epoch {before} became {during} during the stop and {after} after it");
+        ensure(during == before + 1 && after == during, text).map(|()| round)
+    })
+    .await
+}
+
+/// Returns the epoch of these nodes, once they agree on it and on their incarnation.
+async fn epoch(endpoints: &[Endpoint]) -> Outcome<u64> {
+    wait_for("one epoch", Duration::from_secs(10), || async {
+        let mut found = Vec::new();
+        for endpoint in endpoints {
+            let cluster = &status(endpoint.http).await?["cluster"];
+            found.push((cluster["epoch"].as_u64(), cluster["formation"].clone()));
+        }
+        found.dedup();
+        match &found[..] {
+            [(Some(epoch), _)] => Ok(*epoch),
+            _ => Err(Failure::new(format!("the nodes report {found:?}"))),
+        }
+    })
+    .await
+}

@@ -1,0 +1,63 @@
+//! Measures for how long other than three nodes vote while three or more live.
+//!
+//! Does not own the limit. Invariant: while no leader says who votes, that counts as a shortage.
+
+use std::convert::Infallible;
+use std::time::Duration;
+
+use tokio::sync::watch;
+use tokio::time::{Instant, sleep};
+
+use crate::harness::endpoint::Endpoint;
+use crate::harness::process::look;
+
+/// The times without three live voters.
+#[derive(Debug, Default)]
+pub(super) struct Shortage {
+    pub(super) longest: Duration,
+    since: Option<Instant>,
+}
+
+impl Shortage {
+    /// Asks the nodes five times a second, for ever.
+    pub(super) async fn watch(&mut self, endpoints: &watch::Receiver<Vec<Endpoint>>) -> Infallible {
+        loop {
+            let live = endpoints.borrow().clone();
+            let voters = look(&live).await.voters(&live);
+            self.note(Instant::now(), live.len(), voters);
+            sleep(Duration::from_millis(200)).await;
+        }
+    }
+
+    /// `voters` is how many vote and how many of those live.
+    fn note(&mut self, now: Instant, live: usize, voters: Option<(usize, usize)>) {
+        if live < 3 || voters == Some((3, 3)) {
+            self.since = None;
+        } else {
+            self.longest = self.longest.max(now - *self.since.get_or_insert(now));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_time_in_which_three_live_and_others_vote_counts() {
+        let (mut shortage, start) = (Shortage::default(), Instant::now());
+        for (second, live, voters) in [
+            (0, 1, Some((1, 1))),
+            (1, 3, Some((1, 1))),
+            (2, 3, Some((3, 3))),
+            (10, 5, Some((3, 2))),
+            (14, 5, None),
+            (18, 5, Some((3, 3))),
+            (30, 2, Some((3, 2))),
+            (90, 2, Some((2, 2))),
+        ] {
+            shortage.note(start + Duration::from_secs(second), live, voters);
+        }
+        assert_eq!(shortage.longest, Duration::from_secs(4));
+    }
+}
