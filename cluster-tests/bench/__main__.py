@@ -6,8 +6,8 @@ import sys
 import time
 import traceback
 
-NAMES = ["memory", "packets", "calls", "durable", "scripts", "leaderboard", "limits", "streams", "rdb", "jobs", "voters", "distance"]
-parser = argparse.ArgumentParser(prog="run-compare", description=__doc__)
+NAMES = ["throughput", "cost", "memory", "packets", "calls", "durable", "scripts", "leaderboard", "limits", "streams", "rdb", "jobs", "voters", "distance"]
+parser = argparse.ArgumentParser(prog="bench", description=__doc__)
 parser.add_argument("names", nargs="*", metavar="NAME", help=", ".join(NAMES))
 parser.add_argument("--scale", type=float, default=1, help="the share of the full size, such as 0.01")
 parser.add_argument("--rounds", type=int, default=3, help="how often the sides take turns")

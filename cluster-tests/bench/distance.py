@@ -8,7 +8,7 @@ import time
 from contextlib import ExitStack, contextmanager
 
 from clients import Client
-from figures import same
+from figures import same, table
 from servers import Fleet, bound, free_ports, http, until
 from voters import delays
 
@@ -92,7 +92,7 @@ def distant(round_trip_ms):
 
 
 def median_ms(times):
-    return f"{statistics.median(times) * 1000:,.1f}"
+    return statistics.median(times) * 1000
 
 
 def run(size, options):
@@ -104,9 +104,11 @@ def run(size, options):
         time.sleep(size)
         after = [nodes.reign() for nodes in fleets]
         same("formations", [formations for formations, _ in after], [formations for formations, _ in before])
-        print(f"| round trip, ms | as measured | elections in {size} idle s | write at the leader | at a follower | failover | longest of {options.rounds} |")
+        sides = {}
         for ms, nodes, (_, first), (_, last) in zip(ROUND_TRIPS_MS, fleets, before, after):
             index, measured = nodes.index(nodes.leader()), median_ms([nodes.round_trip() for _ in range(WRITES)])
             writes = [median_ms(delays(Client(nodes[at].port), WRITES)) for at in (index, index - 1)]
             failovers = [nodes.fail_over() for _ in range(options.rounds)]
-            print(f"| {ms}", measured, last - first, *writes, median_ms(failovers), f"{max(failovers) * 1000:,.1f} |", sep=" | ", flush=True)
+            rows = ["round trip as measured, ms", f"elections in {size} idle s", "write at the leader, ms", "write at a follower, ms", "failover, ms", "longest failover, ms"]
+            sides[f"{ms} ms"] = dict(zip(rows, [measured, last - first, *writes, median_ms(failovers), max(failovers) * 1000]))
+        table(sides)

@@ -14,10 +14,15 @@ def compare(sides, rounds, measure):
         for name in reversed(sides) if turn % 2 else sides:
             with sides[name]() as servers:
                 results[name].append(measure(servers))
-    print(" " * 44 + "".join(f"{name:>23}" for name in sides))
-    for row in next(iter(results.values()))[0]:
-        medians = [statistics.median(one[row] for one in side) for side in results.values()]
-        cells = [f"{median:,.1f}".removesuffix(".0") for median in medians]
-        if medians[0]:
-            cells[1:] = [f"{cell} ({median / medians[0]:.2f}x)" for cell, median in zip(cells[1:], medians[1:])]
-        print(f"{row:44}" + "".join(f"{cell:>23}" for cell in cells), flush=True)
+    table({side: {row: statistics.median(one[row] for one in found) for row in found[0]} for side, found in results.items()})
+
+
+def table(sides):
+    """Prints each side's figures as a column, with their ratios to the first. src/harness/table.rs prints the same form."""
+    print("| | " + " | ".join(sides) + " |\n|---|" + "--:|" * len(sides))
+    for row, first in next(iter(sides.values())).items():
+        values = [side[row] for side in sides.values()]
+        cells = [f"{value:.{2 if value < 100 else 0}f}" for value in values]
+        if first:
+            cells[1:] = [f"{cell} ({value / first:.2f}x)" for cell, value in zip(cells[1:], values[1:])]
+        print(f"| {row} | " + " | ".join(cells) + " |", flush=True)

@@ -7,7 +7,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
 
 from clients import Client, encode
-from figures import same
+from figures import same, table
 from servers import http, quorate, until
 
 SIZE = 200
@@ -40,10 +40,11 @@ def run(size, options):
         with quorate(3) as nodes:
             return [deliveries(nodes, turn, fault) for turn in turns]
 
-    print(f"{'killed':12}{'rounds':>8}{'lost':>8}{'twice':>8}")
+    sides = {}
     shares = [range(size * n // CLUSTERS, size * (n + 1) // CLUSTERS) for n in range(CLUSTERS)]
     for fault in ("connection", "node"):
         with ThreadPoolExecutor(CLUSTERS) as pool:
             counts = sum(pool.map(play, filter(None, shares), [fault] * CLUSTERS), [])
-        print(f"{fault:12}{len(counts):8}{counts.count(0):8}{sum(count > 1 for count in counts):8}", flush=True)
-        same("lost jobs", counts.count(0), 0)
+        sides[f"{fault} killed"] = {"rounds": len(counts), "lost": counts.count(0), "twice": sum(count > 1 for count in counts)}
+    table(sides)
+    same("lost jobs", sum(side["lost"] for side in sides.values()), 0)

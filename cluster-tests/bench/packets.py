@@ -7,6 +7,7 @@ import time
 from pathlib import Path
 
 from clients import Client, encode
+from figures import same, table
 from servers import quorate
 
 SIZE = 2000
@@ -57,12 +58,9 @@ def run(size, _options):
         clients = {"leader": Client(leader.port), "follower": Client(follower.port)}
         for listener in listeners:
             listener("SUBSCRIBE", "news")
-        found = min(idle(nodes) for _ in range(ATTEMPTS))
-        print(f"figure: idle: {found:.0f} wake-ups a second for each node, limit {WAKEUPS_MAX}")
-        if found > WAKEUPS_MAX:
-            raise AssertionError(f"an idle node wakes up more than {WAKEUPS_MAX} times a second")
+        rows = {"wake-ups a second of an idle node": (WAKEUPS_MAX, min(idle(nodes) for _ in range(ATTEMPTS)))}
         for role, words, depth, limit in CASES:
             found = min(measure(clients[role], words, depth, size) for _ in range(ATTEMPTS))
-            print(f"figure: {words[0]} at the {role}, {depth} at once: {found:.2f} packets for each, limit {limit}")
-            if found > limit:
-                raise AssertionError(f"{words[0]} at the {role} takes more than {limit} packets")
+            rows[f"packets for each {words[0]} at the {role}, {depth} at once"] = limit, found
+    table({side: {row: pair[at] for row, pair in rows.items()} for at, side in enumerate(["limit", "found"])})
+    same("above their limits", [row for row, (limit, found) in rows.items() if found > limit], [])

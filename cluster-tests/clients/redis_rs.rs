@@ -1,4 +1,4 @@
-//! redis-rs with its default handshake, on three connections to three nodes; run by `run-clients`.
+//! redis-rs with its default handshake, on three connections to three nodes; run by `compat clients`.
 //!
 //! Owns: what game servers do with it. Does not own: starting servers; `QUORATE_TEST_RESP` names them.
 //! Invariant: only default options; what the client sends unasked is part of the test.

@@ -16,12 +16,18 @@ const PLAYERS = number("PLAYERS", 16);
 const SECONDS = number("SECONDS", 6);
 const sorted = (values) => values.toSorted((a, b) => a - b);
 const median = (values) => sorted(values)[values.length >> 1];
-const short = (value) => (value >= 100 ? value.toFixed(0) : value >= 10 ? value.toFixed(1) : value.toFixed(2));
 const pause = (ms) => new Promise((resolve) => setTimeout(resolve, ms));
 
-/** `median (least to most)`. */
-const spread = (values) => `${short(median(values))} (${short(sorted(values)[0])} to ${short(sorted(values).at(-1))})`;
-const ratios = (ours, theirs) => spread(theirs.map((value, round) => value / ours[round]));
+/** Prints the median of each side's rounds, and its ratio to the first side. `src/harness/table.rs` prints the same form. */
+function table(rows) {
+  const sides = Object.keys(Object.values(rows)[0]);
+  console.log(`| | ${sides.join(" | ")} |\n|---|${"--:|".repeat(sides.length)}`);
+  for (const [row, found] of Object.entries(rows)) {
+    const values = sides.map((side) => median(found[side]));
+    const cells = values.map((value, at) => value.toFixed(value < 100 ? 2 : 0) + (at && values[0] ? ` (${(value / values[0]).toFixed(2)}x)` : ""));
+    console.log(`| ${row} | ${cells.join(" | ")} |`);
+  }
+}
 
 /** A room as Colyseus 0.18 lists it. */
 const room = (n) => ({
@@ -67,6 +73,7 @@ async function drivers() {
 
 async function query() {
   const { all, end } = await drivers();
+  const rows = {};
   for (const [name, { times, ask }] of Object.entries(QUESTIONS)) {
     await step(name, async () => {
       const found = Object.fromEntries(Object.keys(all).map((driver) => [driver, []]));
@@ -83,10 +90,10 @@ async function query() {
           found[driver].push((performance.now() - begin) / times);
         }
       }
-      const told = Object.entries(found).map(([driver, values]) => `${driver} ${spread(values)} ms`);
-      console.log(`figure: ${ROOMS} rooms, ${name}: ${told.join(", ")}; RedisDriver takes ${ratios(found.ClusterDriver, found.RedisDriver)} times as long, LocalDriver ${ratios(found.ClusterDriver, found.LocalDriver)}`);
+      rows[`${name}, ms`] = found;
     }, 120_000);
   }
+  if (Object.keys(rows).length) table(rows);
   await end();
 }
 
@@ -137,15 +144,9 @@ async function matchmaking() {
       }
     }
     const of = (at, name) => served[at].rounds.map((round) => round[name]);
-    for (const [at, { backend }] of served.entries()) {
-      console.log(
-        `figure: matchmaking, ${PLAYERS} players at two processes on ${backend.name}: ${spread(of(at, "rate"))} joins and leaves a second, ` +
-          `join p50 ${spread(of(at, "p50"))} ms, p99 ${spread(of(at, "p99"))} ms, CPU of all who serve ${spread(of(at, "cost"))} ms each, ` +
-          `players ${spread(of(at, "players"))} cores, ${of(at, "failures").reduce((a, b) => a + b)} failures`,
-      );
-    }
-    const ratio = (name) => spread(of(0, name).map((value, round) => value / of(1, name)[round]));
-    console.log(`figure: matchmaking, ClusterPresence to RedisPresence: rate ${ratio("rate")}, p50 ${ratio("p50")}, p99 ${ratio("p99")}, CPU ${ratio("cost")}`);
+    const rows = { rate: "joins and leaves a second", p50: "join: median, ms", p99: "join: p99, ms", cost: "servers' processor ms a join", players: "cores of the players", failures: "failures a round" };
+    const sides = (name) => Object.fromEntries(served.map(({ backend }, at) => [backend.name, of(at, name)]));
+    table(Object.fromEntries(Object.entries(rows).map(([name, row]) => [row, sides(name)])));
     // Those of the other side stand beside its figures.
     assert.deepEqual(of(0, "failures"), of(0, "failures").map(() => 0));
   }, 600_000);
@@ -175,7 +176,7 @@ async function idle() {
     ["ClusterPresence and ClusterDriver, two processes", (index) => two.place(index), 2],
     ["ClusterPresence and ClusterDriver, four processes", (index) => four.place(index), 4],
   ];
-  let bare;
+  const [own, busy] = [{}, {}];
   for (const [name, place, count] of kinds) {
     await step(`idle: ${name}`, async () => {
       const children = [];
@@ -184,17 +185,13 @@ async function idle() {
       const pids = children.map((child) => child.pid);
       const used = pids.map((pid) => cpu([pid]));
       await pause(SECONDS * 1000);
-      const shares = pids.map((pid, index) => ((cpu([pid]) - used[index]) / SECONDS) * 100);
-      const sizes = pids.map(memory);
-      bare ??= [median(sizes), median(shares)];
-      console.log(
-        `figure: a Node.js process with ${name}: ${spread(sizes)} MiB of its own (${short(median(sizes) - bare[0])} more), ` +
-          `${spread(shares)} % of a core when idle`,
-      );
+      busy[name] = pids.map((pid, index) => ((cpu([pid]) - used[index]) / SECONDS) * 100);
+      own[name] = pids.map(memory);
       for (const child of children) child.kill("SIGKILL");
     }, 120_000);
   }
-  console.log(`figure: redis-server: ${short(memory(redis.pids[0]))} MiB of its own`);
+  table({ "MiB of a Node.js process": own, "% of a core when idle": busy });
+  console.log(`figure: redis-server: ${memory(redis.pids[0]).toFixed(1)} MiB of its own`);
   await redis.close();
 }
 

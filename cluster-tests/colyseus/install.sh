@@ -1,9 +1,8 @@
 # Installs the published packages of one line of Colyseus with the tests beside them: sourced by the scripts that play it.
-# Owns: the folder of each line under target/colyseus. Does not own: what is run there. Expects $root.
-source "$root/cluster-tests/install-node.sh"
+# Owns: the folder of each line under target/colyseus. Does not own: what is run there. Expects what `run` provides.
 
 install_colyseus() { # install_colyseus <0.16|0.17|0.18>: makes it the current folder
-  local here=$root/cluster-tests/colyseus cache=${CARGO_TARGET_DIR:-$root/target}/colyseus/$1
+  local here=$root/cluster-tests/colyseus cache=$target/colyseus/$1
   install_node "$cache" "$here/packages/$1.json" "$here"/*.mjs "$root/cluster-tests/page/browser.mjs"
   cd "$cache" || exit 1
   # A copy, so that `quorate/colyseus` finds the Colyseus of this folder.

@@ -1,6 +1,6 @@
 // Machines for game processes: each has its own network, host name, boot id and folder for temporary files, and one DNS name lists them.
 // Owns: namespaces, that name, power and cuts. Does not own: what runs there. Invariant: it runs inside the namespaces that
-// `run-fleet` makes, so the network of the real machine does not change, and everything ends with the test.
+// `compat machines` makes, so the network of the real machine does not change, and everything ends with the test.
 import assert from "node:assert/strict";
 import { execFile, spawn } from "node:child_process";
 import { randomUUID } from "node:crypto";
@@ -21,7 +21,7 @@ const shell = async (script, [program, ...words] = ["env"]) => (await promisify(
 export class Network {
   /** @param {string} folder */
   constructor(folder) {
-    assert.deepEqual(Object.keys(networkInterfaces()), [], "this needs a network of its own: start it with run-fleet");
+    assert.deepEqual(Object.keys(networkInterfaces()), [], "this needs a network of its own: start it with compat machines");
     this.folder = folder;
     this.count = 0;
     this.listed = new Set();

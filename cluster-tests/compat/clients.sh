@@ -1,29 +1,18 @@
-#!/usr/bin/env bash
 # Runs the Redis clients that game servers use against a three-node cluster, or with --redis against redis-server.
-# Owns: installing them under target/clients, starting the servers, the count. Does not own: what they test.
-# Invariant: a client that cannot be installed or started counts as failed, never as passed.
-set -u
-root=$(cd "$(dirname "$0")/.." && pwd)
-here=$root/cluster-tests
-usage="usage: run-clients [--redis] [--release] [word...]   (words choose clients by name)"
-
+# Words choose clients by name. Invariant: a client that cannot be installed or started counts as failed.
 if [[ -z ${QUORATE_TEST_RESP:-} ]]; then
-  servers=() profile=() folder=debug words=()
+  servers=() words=()
   for argument in "$@"; do
     case $argument in
       --redis) servers=(--redis) ;;
-      --release) profile=(--release) folder=release ;;
-      -*) echo "$usage" >&2; exit 2 ;;
+      -*) usage "[--redis] [word...]" ;;
       *) words+=("$argument") ;;
     esac
   done
-  cd "$root" && cargo build --quiet --workspace "${profile[@]}" || exit 1
-  exec "${CARGO_TARGET_DIR:-$root/target}/$folder/cluster-tests" with "${servers[@]}" -- "$root/cluster-tests/run-clients" "${words[@]}"
+  exec "$tools" with "${servers[@]}" -- "$here/run" compat clients "${words[@]}"
 fi
+install_clients
 
-source "$here/clients/install.sh"
-
-passed=0 failed=0
 check() { # check <name> <command...>
   local name=$1
   shift
@@ -51,5 +40,4 @@ check "redis-rs 1" "${QUORATE_TEST_TOOLS:?}/redis-rs-client"
 check "redis-cli" "$here/clients/redis-cli.sh"
 check "socket.io redis-adapter, plain" node socketio.mjs plain
 check "socket.io redis-adapter, sharded" node socketio.mjs sharded
-echo "$passed passed, $failed failed"
-((failed == 0))
+conclude

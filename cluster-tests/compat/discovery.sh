@@ -1,38 +1,29 @@
-#!/usr/bin/env bash
 # Kills the node that a Redis client uses, for good and under load, once for each client in its Sentinel and its cluster mode, and tells
 # how long the client was without an answer. --redis does the same beside it with a real Redis that fails over.
 # Owns: which clients in which modes, and the table at the end. Does not own: the counting and its verdict (clients/counting.mjs).
 # Invariant: a lost or doubled increment fails, and so does a client that finds no other node.
-set -u
-root=$(cd "$(dirname "$0")/.." && pwd)
-usage="usage: run-discovery [--redis] [--release] [--rounds N] [word...]   (words choose clients by name)"
+options="[--redis] [--rounds N] [word...]   (words choose clients by name)"
 
-servers=(quorate) profile=() folder=debug rounds=1 words=()
+servers=(quorate) rounds=1 words=()
 while (($#)); do
   case $1 in
     --redis) servers=(quorate redis) ;;
-    --release) profile=(--release) folder=release ;;
-    --rounds) rounds=${2:?$usage} && shift ;;
-    -*) echo "$usage" >&2; exit 2 ;;
+    --rounds) rounds=${2:?$options} && shift ;;
+    -*) usage "$options" ;;
     *) words+=("$1") ;;
   esac
   shift
 done
-if [[ -z ${QUORATE_TEST_WITH:-} ]]; then
-  cd "$root" && cargo build --quiet --workspace "${profile[@]}" || exit 1
-  QUORATE_TEST_WITH=${CARGO_TARGET_DIR:-$root/target}/$folder/cluster-tests
-fi
-source "$root/cluster-tests/clients/install.sh"
+install_clients
 
 lines=$(mktemp)
 trap 'rm -f "$lines"' EXIT
-passed=0 failed=0
 kill_under() { # kill_under <server> <mode> <name> <command...>: one fresh set of servers, one kill
   local server=$1 mode=$2 name=$3 output with
   shift 3
   case $server-$mode in
-    quorate-sentinel) with=("$QUORATE_TEST_WITH" with --) ;;
-    quorate-cluster) with=("$QUORATE_TEST_WITH" with --config "$here/clients/cluster.toml" --) ;;
+    quorate-sentinel) with=("$tools" with --) ;;
+    quorate-cluster) with=("$tools" with --config "$here/clients/cluster.toml" --) ;;
     redis-*) with=(python3 "$here/clients/redis-ha.py" "$mode") ;;
   esac
   if output=$(timeout 100 "${with[@]}" "$@" 2>&1); then
@@ -73,5 +64,4 @@ for (mode, name, server), runs in sorted(table.items()):
     pauses = f"{ends[len(ends) // 2]} ms, longest {ends[-1]} ms" if ends else "never served again"
     print(f"figure {mode} {name} {server}: {pauses}, {len(ends)} of {len(runs)} runs;", *(f"{key} {value}" for key, value in total.items()))
 END
-echo "$passed passed, $failed failed"
-((failed == 0))
+conclude

@@ -1,22 +1,18 @@
-#!/usr/bin/env bash
 # Installs quorate as its users do, in folders outside the checkout, and runs the first examples of README.md there: the npm
 # tarballs with Colyseus as ESM, CommonJS and TypeScript, the library from a git URL, and the program from a git URL.
 # Owns: the packages, the git repository, and what makes an example a program that ends. Does not own: the examples. Invariant: an
 # example runs as README.md has it, from the files that git knows or would add, as they are.
-set -u
-root=$(cd "$(dirname "$0")/.." && pwd)
-usage="usage: run-install [--release] [esm|cjs|ts|rust|program]...   (--release: the addon of the release build)"
+options="[esm|cjs|ts|rust|program]..."
 
-profile=() folder=debug words=()
+words=()
 for argument in "$@"; do
   case $argument in
-    --release) profile=(--release) folder=release ;;
     esm | cjs | ts | rust | program) words+=("$argument") ;;
-    *) echo "$usage" >&2; exit 2 ;;
+    *) usage "$options" ;;
   esac
 done
 ((${#words[@]})) || words=(esm cjs ts rust program)
-export CARGO_TARGET_DIR=${CARGO_TARGET_DIR:-$root/target}
+export CARGO_TARGET_DIR=$target
 unset NAPI_RS_NATIVE_LIBRARY_PATH
 
 place=$(mktemp -d)
@@ -31,9 +27,7 @@ example() {
 
 # Makes an empty folder a game with the tarballs installed, and the example a game that plays a moment.
 game() {
-  local library=$CARGO_TARGET_DIR/$folder/libquorate_node.so
-  (cd "$root" && cargo build --quiet --workspace "${profile[@]}")
-  (cd "$root/bindings/node" && npm run --silent pack -- "$library")
+  (cd "$root/bindings/node" && npm run --silent pack -- "$addon")
   mkdir "$place/game" && cd "$place/game"
   echo '{ "private": true }' >package.json
   npm install --no-audit --no-fund --loglevel=error "$root"/bindings/node/npm/*.tgz @colyseus/core@^0.18 @colyseus/schema@^5 \
@@ -107,7 +101,6 @@ program() {
   ((tries <= 300))
 }
 
-passed=0 failed=0
 check() { # check <function> <what it shows>
   local begin=$SECONDS code
   (set -e; "$1") >"$place/log" 2>&1 </dev/null
@@ -136,5 +129,4 @@ if asked rust || asked program; then
   if asked rust; then check rust "the Rust example, with the library from a git URL"; fi
   if asked program; then check program "the program, installed from a git URL, is ready"; fi
 fi
-echo "$passed passed, $failed failed"
-((failed == 0))
+conclude

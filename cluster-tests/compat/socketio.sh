@@ -1,33 +1,25 @@
-#!/usr/bin/env bash
 # Tests the adapter for Socket.IO as it is packed, on the oldest and the newest Socket.IO, beside the Redis adapter. `bench` measures.
 # Owns: the packages under target/socketio. Does not own: the checks (bindings/node/test/socket.io).
-# Invariant: what cannot be installed or started fails. An addon that NAPI_RS_NATIVE_LIBRARY_PATH names is used, and none is built.
-set -u
-root=$(cd "$(dirname "$0")/.." && pwd)
-usage="usage: run-socketio [--release] [--line oldest|newest]... [types|features|faults|recovery|kill|bench]... [-- OPTIONS OF bench]"
+# Invariant: what cannot be installed or started fails.
+options="[--line oldest|newest]... [types|features|faults|recovery|kill|bench]... [-- OPTIONS OF bench]"
 
-profile=() folder=debug words=() lines=()
+words=() lines=()
 while (($#)); do
   case $1 in
-    --release) profile=(--release) folder=release ;;
-    --line) lines+=("${2:?$usage}") && shift ;;
+    --line) lines+=("${2:?$options}") && shift ;;
     types | features | faults | recovery | kill | bench) words+=("$1") ;;
     --) shift && break ;;
-    *) echo "$usage" >&2; exit 2 ;;
+    *) usage "$options" ;;
   esac
   shift
 done
 ((${#words[@]})) || words=(types features faults recovery kill)
 ((${#lines[@]})) || lines=(newest oldest)
 
-command -v redis-server >/dev/null || { echo "run-socketio: redis-server is not installed" >&2; exit 1; }
-target=${CARGO_TARGET_DIR:-$root/target}
-library=${NAPI_RS_NATIVE_LIBRARY_PATH:-$target/$folder/libquorate_node.so}
-[[ ${NAPI_RS_NATIVE_LIBRARY_PATH:-} ]] || (cd "$root" && cargo build --quiet --workspace "${profile[@]}") || exit 1
+command -v redis-server >/dev/null || { echo "redis-server is not installed" >&2; exit 1; }
 unset NAPI_RS_NATIVE_LIBRARY_PATH
-(cd "$root/bindings/node" && npm run --silent pack -- "$library" >/dev/null) || exit 1
+(cd "$root/bindings/node" && npm run --silent pack -- "$addon" >/dev/null) || exit 1
 
-source "$root/cluster-tests/install-node.sh"
 install() { # install <line>: makes its folder the current one
   local place=$target/socketio/$1 tarball name
   install_node "$place" "$root/cluster-tests/socketio/$1.json" "$root/bindings/node/test/cluster.mjs"
@@ -45,7 +37,6 @@ types() {
     timeout 60 node typed/typed.mjs && timeout 60 node typed/typed.cjs
 }
 
-passed=0 failed=0
 for line in "${lines[@]}"; do
   install "$line"
   for word in "${words[@]}"; do
@@ -60,5 +51,4 @@ for line in "${lines[@]}"; do
     if (($? == 0)); then passed=$((passed + 1)); else failed=$((failed + 1)) && echo "FAILED  $word on the $line"; fi
   done
 done
-echo "$passed passed, $failed failed"
-((failed == 0))
+conclude

@@ -1,8 +1,6 @@
-#!/usr/bin/env bash
 # Checks the models in model/ with spin: the rules must hold in every state, and each planted fault must break the named property.
-# `run-model WORD` runs the checks whose line has the word, and keeps their folders for `spin -t -p`.
-set -u
-models=$(cd "$(dirname "$0")/model" && pwd)
+# `run sim model WORD` runs the checks whose line has the word, and keeps their folders for `spin -t -p`.
+models=$here/model
 for program in spin gcc; do
     command -v $program >/dev/null || { echo "left out: the models, because $program is not installed"; exit 0; }
 done
@@ -49,7 +47,6 @@ return   two_leaders|lost_entry FAULT=ANSWERS_EARLY
 return   two_leaders|lost_entry FAULT=OLD_SNAPSHOT
 "
 
-passed=0 failed=0
 while read -r model broken definitions; do
     folder=$(mktemp -d) name="$model $definitions" flags=()
     # A counterexample is found in less time than optimizing takes.
@@ -73,7 +70,7 @@ while read -r model broken definitions; do
         echo "FAIL  $name: expected to break $broken"
         grep -iE 'error|pan:|states, stored|not completed' "$folder/log" | sed 's/^/      /'
     fi
-    if [ $# -gt 0 ]; then echo "      kept in $folder"; else rm -rf "$folder"; fi
+    if [ -n "${1:-}" ]; then echo "      kept in $folder"; else rm -rf "$folder"; fi
 done < <(grep . <<<"$checks" | grep -F -- "${1:-}")
 echo "$passed passed, $failed failed"
 [ "$failed" -eq 0 ] && [ "$passed" -gt 0 ]
