@@ -75,17 +75,11 @@ pub(super) async fn run(
         let view = group.look().await;
         let voters: Vec<String> =
             view.leader().map(|leader| leader.voters.clone()).unwrap_or_default();
-        let endpoints = group.open();
-        let idle: Vec<usize> = endpoints
-            .iter()
-            .filter(|endpoint| !voters.contains(&endpoint.id))
-            .map(|endpoint| endpoint.slot)
-            .collect();
-        let voting: Vec<usize> = endpoints
-            .iter()
-            .map(|endpoint| endpoint.slot)
-            .filter(|slot| !idle.contains(slot))
-            .collect();
+        let open = group.open();
+        let idle: Vec<usize> =
+            open.iter().filter(|node| !voters.contains(&node.id)).map(|node| node.slot).collect();
+        let voting: Vec<usize> =
+            open.iter().map(|node| node.slot).filter(|slot| !idle.contains(slot)).collect();
         let is_voter_due = Instant::now() > next_voter && live > 3 && voters.len() == 3;
         // One joins, one is killed, and then chance decides: a short run has seen both.
         let is_wanted = live <= nodes.saturating_sub(MORE) || chance.below(2) == 0;
@@ -104,12 +98,9 @@ pub(super) async fn run(
         } else {
             let of = if is_voter_due { voting } else { idle };
             let Some(slot) = chance.pick(&of) else { continue };
-            events.gone.extend(
-                endpoints
-                    .iter()
-                    .find(|endpoint| endpoint.slot == slot)
-                    .map(|endpoint| endpoint.id.clone()),
-            );
+            events
+                .gone
+                .extend(open.iter().find(|node| node.slot == slot).map(|node| node.id.clone()));
             if is_voter_due {
                 next_voter = Instant::now() + VOTERS;
             }
