@@ -1,17 +1,27 @@
 // What survives the move of a room, and what a fleet does when a room cannot move: `node moves.mjs [part of a name]`.
 // Owns: these cases, with few players. Does not own: figures (`moving-load.mjs`). Invariant: each case has a fleet of its own.
 import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { existsSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { promisify } from "node:util";
 import { Room } from "@colyseus/core";
 import { Client } from "@colyseus/sdk";
 import { attach, movable } from "quorate/colyseus";
 import { finish, step, until, within } from "./harness.mjs";
 import { Fleet, Player, complaints } from "./moving-fleet.mjs";
+import { embedded, freePort } from "./place.mjs";
 
 const PATIENCE_MS = 60_000;
+/** Only the packages of the newest line have it. */
+const PM2 = "node_modules/pm2/bin/pm2";
+
+const isWanted = (name) => name.includes(process.argv[2] ?? "");
 
 async function play(name, count, place, check) {
-  if (!name.includes(process.argv[2] ?? "")) return;
+  if (!isWanted(name)) return;
   const players = [];
   let fleet;
   const enter = async (...words) => players[players.push(await Player.enter(...words)) - 1];
@@ -152,6 +162,43 @@ await play("a frozen owner that wakes changes neither the listing nor the save",
   assert.ok(fleet.checkSaves() > 0);
 });
 
+await play("a former owner that wakes does not refuse the token of its successor", 3, {}, async (fleet, enter) => {
+  const player = await enter(fleet.address, "create", "game", { name: "first" });
+  const owner = fleet.byPid((await player.ask("truth", false)).pid);
+  await player.mature();
+  owner.signal("SIGSTOP");
+  fleet.markDown(owner);
+  await until(() => player.isBack && player.pauses.length > 0);
+  await player.hears();
+  fleet.reroute([owner]);
+  // The request waits in the kernel, so it is the first thing that the former owner sees.
+  await until(() => owner.sockets.size > 0);
+  owner.signal("SIGCONT");
+  await until(() => player.isBack && player.pauses.length > 1);
+  assert.notEqual((await player.agrees()).pid, owner.pid);
+});
+
+await play("a player that reconnects while saves fail survives the owner's death", 3, {}, async (fleet, enter) => {
+  const player = await enter(fleet.address, "create", "game", { name: "first" });
+  await player.ask("spoilSaves");
+  await player.mature();
+  fleet.reroute(fleet.sides);
+  await until(() => player.isBack && player.pauses.length > 0);
+  await move(fleet, player, "SIGKILL");
+  await player.agrees();
+  assert.match(fleet.output(), /is not saved: unsavable/);
+});
+
+await play("a room that is locked while it waits for its move stays locked", 2, {}, async (fleet, enter) => {
+  const player = await enter(fleet.address, "create", "game", { name: "young" });
+  const owner = fleet.byPid((await player.ask("truth", false)).pid);
+  owner.signal("SIGTERM");
+  await until(() => owner.ask("isShuttingDown").catch(() => true));
+  await player.ask("close", {});
+  await owner.ended;
+  assert.equal((await player.agrees()).locked, true);
+});
+
 await play("a release with another schema takes no room, and the match finishes where it is", 1, {}, async (fleet, enter) => {
   const player = await enter(fleet.address, "create", "game", { name: "first" });
   const [old] = fleet.sides;
@@ -184,6 +231,27 @@ await play("a room that no process can restore is given up", 3, {}, async (fleet
   await until(async () => (await other.ask("saved", roomId)) === null);
   assert.deepEqual([await listed(fleet), await counted(fleet, "disposed")], [[], ""]);
 });
+
+if (existsSync(PM2) && isWanted("pm2 reload")) {
+  const [home, port] = [mkdtempSync(join(tmpdir(), "quorate-pm2-")), await freePort()];
+  const args = [JSON.stringify({ ...embedded().place(), ip: "127.0.0.1", port })];
+  const pm2 = (...words) => promisify(execFile)(process.execPath, [PM2, ...words], { env: { ...process.env, PM2_HOME: home } });
+  writeFileSync(join(home, "game.json"), JSON.stringify({ apps: [{ name: "game", script: "moving-game.mjs", args, exec_mode: "cluster", instances: 2, kill_timeout: 15_000 }] }));
+  const players = [];
+  await step("pm2 reload of processes that share one port loses no player and no move", async () => {
+    await pm2("start", join(home, "game.json"));
+    await until(() => fetch(`http://127.0.0.1:${port}/`).catch(() => false));
+    while (players.length < 8) players.push(await Player.enter(`ws://127.0.0.1:${port}`, "joinOrCreate", "game", { name: "any", tickMs: 100 }));
+    const moving = setInterval(() => players.forEach((player) => player.room.send("move")), 100).unref();
+    await pm2("reload", "game");
+    clearInterval(moving);
+    for (const player of players) await player.agrees();
+    assert.deepEqual(players.map((player) => [player.pauses.length > 0, player.lost]), players.map(() => [true, 0]));
+  }, 2 * PATIENCE_MS);
+  players.forEach((player) => player.quit());
+  await pm2("kill");
+  rmSync(home, { recursive: true });
+}
 
 await step("mistakes and unknown versions are refused at the start", async () => {
   const Game = class extends Room {};

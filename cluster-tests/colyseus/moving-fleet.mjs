@@ -53,17 +53,27 @@ export class Fleet {
   #secret = randomBytes(32).toString("hex");
   #together = embedded();
   #turn = 0;
+  #listeners = [];
 
   /** `place` goes to each game process. With `isApart`, each has a namespace and sees no other's lock. */
   static async start(count, place = {}, isApart = false) {
     const fleet = Object.assign(new Fleet(), { place });
     for (let slot = 0; isApart && slot < count; slot++) fleet.machines.push(await machine(slot));
-    fleet.balancer = createServer({ noDelay: true }, (socket) => fleet.#pass(socket.on("error", () => {}))).listen({ port: 0, host: "127.0.0.1", backlog: 4096 });
-    await once(fleet.balancer, "listening");
-    fleet.address = `ws://127.0.0.1:${fleet.balancer.address().port}`;
+    fleet.address = await fleet.listen();
     await Promise.all(Array.from({ length: count }, (_, slot) => fleet.add({ slot })));
     await fleet.whole();
     return fleet;
+  }
+
+  /**
+   * Gives the balancer another port. Node.js accepts one connection for each port in each turn of its event loop. Hundreds of clients
+   * make those turns long, so on one port they would wait for this process and not for the fleet.
+   */
+  async listen() {
+    const listener = createServer({ noDelay: true }, (socket) => this.#pass(socket.on("error", () => {}))).listen(0, "127.0.0.1");
+    this.#listeners.push(listener);
+    await once(listener, "listening");
+    return `ws://127.0.0.1:${listener.address().port}`;
   }
 
   async add({ slot, ...more } = {}) {
@@ -118,6 +128,12 @@ export class Fleet {
     for (const socket of side.sockets) socket.destroy();
   }
 
+  /** Breaks all players' connections, and sends the next ones to these processes. */
+  reroute(sides) {
+    this.sides.forEach((side) => this.markDown(side));
+    for (const side of sides) side.isDown = false;
+  }
+
   /** Drops the cluster's packets of one machine, or stops that. Players still reach it. */
   cut(side, isCut) {
     const drop = (hook) => `add chain inet cut ${hook} { type filter hook ${hook} priority 0; }; add rule inet cut ${hook} meta l4proto udp drop`;
@@ -146,7 +162,7 @@ export class Fleet {
   }
 
   async close() {
-    this.balancer.close();
+    for (const listener of this.#listeners) listener.close();
     await Promise.all(this.sides.map((side) => (side.kill(), side.ended)));
   }
 }

@@ -97,6 +97,7 @@ class Game extends Room {
   }
 
   onCacheRoom() {
+    if (this.isUnsavable) throw new Error("unsavable");
     return { secret: this.secret, isStill: this.isStill };
   }
 
@@ -112,6 +113,10 @@ class Game extends Room {
   }
 
   ping() {}
+
+  spoilSaves() {
+    this.isUnsavable = true;
+  }
 
   end() {
     this.disconnect(4321);
@@ -159,7 +164,7 @@ const server = new Server({ greet: false, transport: new WebSocketTransport(), p
 server.define("game", movable(Game, { state: State, saveEveryMs: place.saveEveryMs, reconnectSeconds: place.reconnectSeconds }));
 server.define("plain", Plain);
 attach(server);
-await server.listen(0, place.ip);
+await server.listen(place.port ?? 0, place.ip);
 
 const methods = {
   status: () => node.status(),
@@ -168,6 +173,7 @@ const methods = {
   hash: (key) => presence.hgetall(key),
   create: (name, options) => matchMaker.handleCreateRoom(name, options),
   reserve: (roomId, options) => matchMaker.joinById(roomId, options),
+  isShuttingDown: async () => !(matchMaker.processId in (await presence.hgetall("roomcount"))),
   saves: () => saves,
   saved: async (roomId) => (await node.saved(`room:${roomId}`))?.length ?? null,
   exit: () => process.exit(0),

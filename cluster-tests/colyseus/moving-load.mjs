@@ -84,7 +84,8 @@ const faults = {
 await step(`${rooms} rooms with ${rooms * SEATS} players, ${rounds} times ${fault}`, async () => {
   await inParallel(Array(rooms).keys(), async (number) => {
     const { roomId } = await fleet.sides[number % 4].ask("create", "game", { tickMs: TICK_MS });
-    for (let seat = 0; seat < SEATS; seat++) players.push(await Player.enter(fleet.address, "joinById", roomId, { name: `p${seat}` }));
+    const address = await fleet.listen();
+    for (let seat = 0; seat < SEATS; seat++) players.push(await Player.enter(address, "joinById", roomId, { name: `p${seat}` }));
   });
   let turn = 0;
   const moving = setInterval(() => {

@@ -76,11 +76,10 @@ class Fleet {
    * @param {boolean} playsWhenCutOff
    */
   constructor(internals, server, playsWhenCutOff) {
-    const { presence, driver, devMode } = server.options ?? {};
-    const http = server.transport?.server;
+    const { presence, driver, devMode, http } = internals.partsOf(server);
     const refuse = (/** @type {string} */ why) => new QuorateError("CONFIG", `attach() needs a server ${why}`);
     if (!presence?.handle?.shared || !driver?.handle?.shared) throw refuse("with a ClusterPresence and a ClusterDriver");
-    if (!server.transport?.wss || !http?.listenerCount("upgrade")) throw refuse("whose 'transport' is a WebSocketTransport");
+    if (!http?.listenerCount("upgrade")) throw refuse("whose 'transport' is a WebSocketTransport");
     if (http.listening) throw refuse("that does not listen yet");
     if (devMode) throw refuse("without devMode, which restores rooms in its own way");
     this.internals = internals;
@@ -110,7 +109,7 @@ class Fleet {
   #cutOff() {
     if (this.playsWhenCutOff) return;
     this.isCutOff = true;
-    for (const match of this.matches.values()) for (const client of [...match.room.clients]) client.ref.terminate();
+    this.router.dropMovable();
   }
 
   /** Colyseus removes a listing by its id alone, which may by now be that of a successor. */
@@ -118,17 +117,22 @@ class Fleet {
     const { driver } = this;
     const [remove, insert, persist] = [driver.remove, driver.insert, driver.persist].map((method) => method.bind(driver));
     driver.remove = (/** @type {string} */ roomId) => (this.matches.has(roomId) ? this.unlist(roomId) : remove(roomId));
-    // A former owner that wakes can bring its row back for a moment.
     const replacing = (/** @type {Function} */ write) => async (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
-      if (this.#arrivals.has(row.roomId) && (isNew || write === insert)) {
-        // No removal may be made again after an outage: by then the row is the new one, or that of a later owner.
-        driver.handle.books.forget(`room ${row.roomId}`);
-        await driver.handle.driverRemove(row.roomId);
-      }
+      if (this.#arrivals.has(row.roomId) && (isNew || write === insert)) await this.#unlistFormer(row.roomId);
       return write(row, isNew);
     };
     driver.insert = replacing(insert);
     driver.persist = replacing(persist);
+  }
+
+  /** Removes the listing that a former owner of an arriving room has left, or has restored after a stall. @param {string} roomId */
+  async #unlistFormer(roomId) {
+    const { driver } = this;
+    // No removal may be made again after an outage: by then the row is the new one.
+    driver.handle.books.forget(`room ${roomId}`);
+    const row = await driver.findOne({ roomId });
+    // If this process has stalled since its claim, the row is that of a later owner.
+    if (row && (await this.matches.get(roomId)?.isOwner())) await driver.handle.drive("removeOf", roomId, row.processId);
   }
 
   /** Removes the listing of a room if it is that of this process. @param {string} roomId @returns {Promise<boolean>} */

@@ -55,6 +55,11 @@ class Internals {
     this.isChecked = true;
   }
 
+  /** What a server was made of. `http` is missing unless its transport is a `WebSocketTransport`. @param {any} server */
+  partsOf({ options: { presence, driver, devMode } = /** @type {any} */ ({}), transport }) {
+    return { presence, driver, devMode, http: transport?.wss && transport.server };
+  }
+
   /** The room classes by their names, with the options that their definition adds. @returns {Array<[string, any, object]>} */
   definitions() {
     return Object.entries(this.core.matchMaker.getAllHandlers()).map(([name, handler]) => [name, handler.klass, handler.options ?? {}]);
@@ -90,6 +95,11 @@ class Internals {
   reservations(room) {
     const open = Object.entries(room._reservedSeats).filter(([, seat]) => !seat[3]);
     return open.map(([sessionId, [options, auth]]) => [sessionId, options, auth]);
+  }
+
+  /** @param {Room} room @param {string} sessionId */
+  isReserved(room, sessionId) {
+    return Object.hasOwn(room._reservedSeats, sessionId);
   }
 
   /** Whether a player is between its reservation and the end of `onJoin`. @param {Room} room */

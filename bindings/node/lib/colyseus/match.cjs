@@ -21,6 +21,8 @@ const FAILURES_MAX = 5;
 const PROVEN_MS = 2_000;
 const RETRY_MS = 1_000;
 const LOOK_MS = 25;
+/** How long a player that reconnects waits for the save of its new token. */
+const TOKEN_MAX_MS = 1_000;
 /** How long a hand-over waits for `onJoin` and `onLeave` of the game to end. */
 const HOOKS_MAX_MS = 10_000;
 
@@ -41,9 +43,9 @@ const pack = (kind, saved) => Buffer.concat([Buffer.from(kind, "latin1"), serial
 class Match {
   /** @type {Claim | undefined} */
   #claim;
-  /** @type {Promise<void> | undefined} */
+  /** @type {Promise<boolean> | undefined} */
   #saving;
-  /** @type {Promise<void> | undefined} */
+  /** @type {Promise<boolean> | undefined} */
   #nextSave;
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
@@ -58,8 +60,9 @@ class Match {
   #left = new WeakSet();
   /** The leaves that are under way. @type {Map<unknown, Promise<void>>} */
   #leaving = new Map();
-  /** @type {boolean | undefined} whether the game had locked the room when the process began to leave */
-  #wasLocked;
+  #hasShutdownBegun = false;
+  /** Whether the room is locked only because it has to finish in a process that leaves. */
+  #isLockedToStay = false;
   #options = {};
 
   /**
@@ -153,7 +156,7 @@ class Match {
       nextId: this.#savedId,
       elapsed: room.clock.elapsedTime,
       seats: this.seats.save(),
-      isLocked: this.#wasLocked ?? internals.isLockedByGame(room),
+      isLocked: !this.#isLockedToStay && internals.isLockedByGame(room),
       maxClients: room.maxClients,
       autoDispose: room.autoDispose,
       listing,
@@ -161,7 +164,7 @@ class Match {
     });
   }
 
-  /** Saves the room as it is now or later. A save that fails is told as a warning and tried again. @returns {Promise<void>} */
+  /** Saves the room as it is now or later, and gives whether that worked. A failure warns, and is tried again. @returns {Promise<boolean>} */
   save() {
     if (this.#saving) {
       return (this.#nextSave ??= this.#saving.then(() => {
@@ -169,15 +172,15 @@ class Match {
         return this.save();
       }));
     }
-    if (this.stage !== "playing") return Promise.resolve();
+    if (this.stage !== "playing") return Promise.resolve(false);
     return (this.#saving = this.#saveNow().finally(() => (this.#saving = undefined)));
   }
 
   /** Saves the room as it is now or later, and rejects if that fails. */
   async saveOrFail() {
-    await this.save();
-    if (this.stage !== "playing") throw new QuorateError("LOST", `the room ${this.room.roomId} is ${this.stage}, so this process does not save it`);
-    if (this.#error) throw this.#error;
+    if (await this.save()) return;
+    if (this.stage === "playing") throw this.#error;
+    throw new QuorateError("LOST", `the room ${this.room.roomId} is ${this.stage}, so this process does not save it`);
   }
 
   async #saveNow() {
@@ -188,6 +191,7 @@ class Match {
       if (this.stage === "playing" && !this.#error) warn(`the room ${this.room.roomId} is not saved: ${/** @type {Error} */ (error).message}`);
       this.#error = error;
     }
+    return !this.#error;
   }
 
   #look() {
@@ -208,7 +212,7 @@ class Match {
 
   #checkLoss() {
     if (!this.#claim?.lost.aborted || !this.isOpen) return;
-    warn(`this process has lost the room ${this.room.roomId}; it goes on from its last save`);
+    warn(`this process has lost the room ${this.room.roomId}; if the cluster has a save of it, it goes on from there`);
     this.#stop(async () => {});
   }
 
@@ -222,12 +226,17 @@ class Match {
     fleet.track(Promise.all([stopped, unlisted]).then(then).finally(() => fleet.forget(this)));
   }
 
-  /** Tells whether the cluster still has this process as the owner. One that was frozen may not have heard otherwise yet. */
+  /** Asks the cluster whether this process still is the owner. One that was frozen may not have heard otherwise yet. */
+  async isOwner() {
+    const owner = await this.fleet.node.owner(PREFIX + this.room.roomId);
+    return this.stage === "playing" && owner?.epoch === this.#claim?.epoch;
+  }
+
+  /** The same, until the cluster answers. */
   async #owns() {
     while (this.stage === "playing" && !this.#claim?.lost.aborted) {
       try {
-        const owner = await this.fleet.node.owner(PREFIX + this.room.roomId);
-        return this.stage === "playing" && owner?.epoch === this.#claim?.epoch;
+        return await this.isOwner();
       } catch {
         if (this.fleet.playsWhenCutOff) return this.stage === "playing";
         await sleep(RETRY_MS);
@@ -249,7 +258,9 @@ class Match {
   async reconnect(client, onReconnect) {
     this.seats.reconnect(client);
     await onReconnect();
-    await this.save();
+    // The next owner would refuse a token that is in no save.
+    const isSaved = await Promise.race([this.save(), sleep(TOKEN_MAX_MS, false, { ref: false })]);
+    if (!isSaved) this.seats.keepToken(client);
     this.seats.checkOpen(client);
   }
 
@@ -320,8 +331,9 @@ class Match {
   /** Gives whether a call of `lock` is the one with which Colyseus begins a shutdown, which must not move with the room. */
   isLockOfShutdown() {
     const { matchMaker } = this.internals.core;
-    if (this.#wasLocked !== undefined || matchMaker.state !== matchMaker.MatchMakerState.SHUTTING_DOWN) return false;
-    this.#wasLocked = this.internals.isLockedByGame(this.room);
+    this.#isLockedToStay = false;
+    if (this.#hasShutdownBegun || matchMaker.state !== matchMaker.MatchMakerState.SHUTTING_DOWN) return false;
+    this.#hasShutdownBegun = true;
     return true;
   }
 
@@ -339,7 +351,10 @@ class Match {
       } else if (!hasStayed) {
         hasStayed = true;
         warn(`no other process has the room '${room.roomName}' with this schema; ${room.roomId} finishes here`);
-        await room.lock();
+        const wasLocked = this.internals.isLockedByGame(room);
+        const locked = room.lock();
+        this.#isLockedToStay = !wasLocked;
+        await locked;
         if (onBeforeShutdown) return void (await onBeforeShutdown());
       }
     }

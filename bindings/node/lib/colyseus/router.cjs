@@ -22,6 +22,7 @@ const FLUSH_MS = 100;
 
 /** @typedef {import("node:stream").Duplex} Duplex */
 /** @typedef {{ roomId: string, sessionId: string, token: string | null }} Wish */
+/** @typedef {{ node: string, isMovable: boolean }} Place */
 
 /** What a request asks for, if it is one for a room. @param {string} url @returns {Wish | undefined} */
 function wishOf(url) {
@@ -63,9 +64,12 @@ function read(stream, count) {
 }
 
 class Router {
-  /** Questions for a room's place that are under way. @type {Map<string, Promise<string | null | undefined>>} */
+  /** Questions for a room's place that are under way. @type {Map<string, Promise<Place | null | undefined>>} */
   #places = new Map();
-  #waiting = 0;
+  /** The connections to movable rooms, here or elsewhere, and from when each player would reconnect. @type {Map<Duplex, number>} */
+  #movable = new Map();
+  /** The requests that have not reached their room yet. @type {Map<Duplex, Wish>} */
+  #waiting = new Map();
   /** When the last player joined through this process. */
   #joinedAt = -Infinity;
 
@@ -81,8 +85,8 @@ class Router {
       const wish = wishOf(request.url ?? "");
       if (!wish) return this.#upgrade(request, socket, head);
       socket.on("error", () => socket.destroy());
-      this.#waiting++;
-      this.#route(wish, request, socket, head).catch(() => socket.destroy()).finally(() => this.#waiting--);
+      this.#waiting.set(socket, wish);
+      this.#route(wish, request, socket, head).catch(() => socket.destroy()).finally(() => this.#waiting.delete(socket));
     });
   }
 
@@ -95,8 +99,25 @@ class Router {
 
   /** Waits until the players that this process forwards would reconnect if it ended. */
   async drain() {
-    while (!this.fleet.hasCrashed && (this.#waiting > 0 || performance.now() - this.#joinedAt < YOUNG_MS)) await sleep(LOOK_MS);
+    while (!this.fleet.hasCrashed && (this.#waiting.size > 0 || performance.now() - this.#joinedAt < YOUNG_MS)) await sleep(LOOK_MS);
     await sleep(FLUSH_MS);
+  }
+
+  /** While this process is cut off, disconnects each player of a movable room as soon as it would reconnect. */
+  async dropMovable() {
+    // These may be waiting for an answer of the cluster, which would take the whole request timeout.
+    for (const [socket, { token }] of this.#waiting) if (token) socket.destroy();
+    while (this.fleet.isCutOff && this.#movable.size > 0) {
+      for (const [socket, from] of this.#movable) if (from <= performance.now()) socket.destroy();
+      await sleep(LOOK_MAX_MS, undefined, { ref: false });
+    }
+  }
+
+  /** @param {Duplex} socket @param {string | null} token */
+  #noteMovable(socket, token) {
+    if (socket.destroyed) return;
+    this.#movable.set(socket, token ? 0 : performance.now() + YOUNG_MS);
+    socket.once("close", () => this.#movable.delete(socket));
   }
 
   /** Hands a request to Colyseus. @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
@@ -111,10 +132,11 @@ class Router {
     for (let pause = LOOK_MS; !socket.destroyed && performance.now() < until; pause = Math.min(pause * 1.2, LOOK_MAX_MS)) {
       if (await this.#admit(wish, request, socket, head)) return;
       // A player that reconnects can try another process.
-      if (fleet.isCutOff || (fleet.isLeaving && wish.token)) break;
+      if (wish.token && (fleet.isCutOff || fleet.isLeaving)) break;
       const place = await this.#find(wish.roomId);
       if (place === null && !fleet.matchMaker.getLocalRoomById(wish.roomId)) return this.#upgrade(request, socket, head);
-      if (place && (await this.#forward(place, request, socket, head))) {
+      if (place && (await this.#forward(place.node, request, socket, head))) {
+        if (place.isMovable) this.#noteMovable(socket, wish.token);
         if (!wish.token) this.#joinedAt = performance.now();
         return;
       }
@@ -127,9 +149,14 @@ class Router {
   #find(roomId) {
     const { fleet } = this;
     const ask = async () => {
-      const listing = await fleet.driver.findOne({ roomId });
-      if (!listing) return (await fleet.node.saved(PREFIX + roomId)) || (await fleet.driver.has(roomId)) ? undefined : null;
-      return listing.processId === fleet.matchMaker.processId ? undefined : (await fleet.table()).get(listing.processId)?.node;
+      // A movable room goes by its claim. Its listing can be missing, or that of a former owner.
+      const owner = await fleet.node.owner(PREFIX + roomId);
+      if (owner) return owner.node === (await fleet.id) ? undefined : { node: owner.node, isMovable: true };
+      const [saved, listing] = await Promise.all([fleet.node.saved(PREFIX + roomId), fleet.driver.findOne({ roomId })]);
+      if (saved || listing?.processId === fleet.matchMaker.processId) return undefined;
+      if (!listing) return null;
+      const row = (await fleet.table()).get(listing.processId);
+      return row && { node: row.node, isMovable: false };
     };
     let place = this.#places.get(roomId);
     if (!place) this.#places.set(roomId, (place = ask().catch(() => undefined).finally(() => this.#places.delete(roomId))));
@@ -147,6 +174,8 @@ class Router {
     for (; !socket.destroyed && performance.now() < until; await sleep(LOOK_MS)) {
       const match = fleet.matches.get(roomId);
       if (fleet.isArriving(roomId)) continue;
+      // A refusal is final, so only the owner gives one. A former owner does not know the seats and tokens of its successor.
+      if (match?.isOpen && !fleet.isCutOff && !match.seats.knows(sessionId, token) && !(await match.isOwner())) return false;
       if (match ? !match.isOpen || fleet.isCutOff : !fleet.matchMaker.getLocalRoomById(roomId)) return false;
       if (match && token) {
         const expected = match.seats.expect(sessionId, token);
@@ -157,6 +186,7 @@ class Router {
         // A player that joined now would hold the move up for 5 s.
         continue;
       }
+      if (match) this.#noteMovable(socket, token);
       this.#upgrade(request, socket, head);
       return true;
     }

@@ -80,6 +80,11 @@ class Seats {
     if (seat) Object.assign(seat, { client, until: undefined, seconds: undefined });
   }
 
+  /** Gives a player that is back the token that it came with, instead of a new one. @param {any} client */
+  keepToken(client) {
+    client.reconnectionToken = this.#of(client)?.used ?? client.reconnectionToken;
+  }
+
   /** Notes that a player has its new token. Gives whether it has reconnected. @param {any} client */
   confirm(client) {
     const seat = this.all.get(client.sessionId);
@@ -117,6 +122,13 @@ class Seats {
     return this.all.get(client.sessionId)?.seconds !== undefined;
   }
 
+  /** Whether a seat or a reservation fits a request. @param {string} sessionId @param {string | null} token */
+  knows(sessionId, token) {
+    if (!token) return this.internals.isReserved(this.room, sessionId);
+    const seat = this.all.get(sessionId);
+    return seat !== undefined && (token === seat.client.reconnectionToken || token === seat.used);
+  }
+
   /**
    * Prepares a reconnection. Gives the token that Colyseus expects for it, null for a wrong one, and nothing while the seat is not free yet.
    *
@@ -126,7 +138,7 @@ class Seats {
   expect(sessionId, token) {
     const seat = this.all.get(sessionId);
     if (!seat) return token;
-    if (token !== seat.client.reconnectionToken && token !== seat.used) return null;
+    if (!this.knows(sessionId, token)) return null;
     if (this.internals.awaitsToken(this.room, seat.client.reconnectionToken)) {
       seat.used = token;
       return seat.client.reconnectionToken;
