@@ -52,4 +52,11 @@ pub enum ClaimCommand {
         /// The epoch of the claim.
         epoch: u64,
     },
+    /// Makes all later epochs higher than one that was given in a state that this log does not continue.
+    ///
+    /// Reply: OK.
+    RaiseEpochs {
+        /// That epoch.
+        above: u64,
+    },
 }

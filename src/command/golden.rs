@@ -45,6 +45,7 @@ const COMMANDS: &[&str] = &[
     "@save",
     "@vacate",
     "@finish",
+    "@raise-epochs",
 ];
 
 fn agree() -> Action {
@@ -128,14 +129,15 @@ fn publish() -> Command {
     Command::Publish(super::PublishCommand::Send(message))
 }
 
-fn claims() -> [(&'static str, Bytes); 4] {
-    use super::ClaimCommand::{Finish, Release, Save, Take};
+fn claims() -> [(&'static str, Bytes); 5] {
+    use super::ClaimCommand::{Finish, RaiseEpochs, Release, Save, Take};
     let (name, state) = (|| Bytes::from("n"), || Bytes::from("s"));
     let commands = [
         ("@take", Take { name: name(), keep: std::time::Duration::from_millis(1500) }),
         ("@save", Save { name: name(), epoch: 7, state: state() }),
         ("@vacate", Release { name: name(), epoch: Some(7), state: Some(state()) }),
         ("@finish", Finish { name: name(), epoch: 7 }),
+        ("@raise-epochs", RaiseEpochs { above: 7 }),
     ];
     commands.map(|(line, command)| (line, codec::encode(&Command::Claim(command))))
 }

@@ -4,7 +4,7 @@
 //! Invariants: a name has at most one owner; only that owner changes its state; each epoch is above all before it.
 //!
 //! An epoch is a time in microseconds, so it also grows where the log does not go on: over a recovery that loses entries, and when
-//! nodes join another cluster. `docs/claims.md` states what that assumes.
+//! nodes join another cluster. Where clocks differ too much for that, the nodes that know a higher epoch raise the last one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -100,6 +100,11 @@ impl Claims {
     pub fn owner(&self, name: &[u8]) -> Option<(SessionId, u64)> {
         let claimed = self.get(name)?;
         Some((claimed.session()?, claimed.epoch))
+    }
+
+    /// All later epochs are above this one.
+    pub(crate) const fn last_epoch(&self) -> u64 {
+        self.epochs.last
     }
 
     /// What was saved last for a name.
@@ -210,6 +215,11 @@ impl Keyspace {
             ClaimCommand::Save { name, epoch, state } => (name, Some(*epoch), Some(state)),
             ClaimCommand::Release { name, epoch, state } => (name, *epoch, state.as_ref()),
             ClaimCommand::Finish { name, epoch } => (name, Some(*epoch), None),
+            ClaimCommand::RaiseEpochs { above } => {
+                let epochs = &mut Arc::make_mut(&mut self.claims).epochs;
+                epochs.last = epochs.last.max(*above);
+                return Ok(Reply::Ok);
+            }
         };
         let is_owner = |(owner, held)| owner == session && epoch.is_none_or(|it| it == held);
         if !self.claims.owner(name).is_some_and(is_owner) {

@@ -193,6 +193,7 @@ impl Node {
         keep: Duration,
     ) -> Result<Option<Claim>, ClaimError> {
         self.check_size("name", name, Setting::KeyMax)?;
+        self.raise_epochs().await?;
         let name = Bytes::copy_from_slice(name);
         let Some(asking) = Asking::begin(self, &name).await? else { return Ok(None) };
         let reply = self.ask_claim(ClaimCommand::Take { name: name.clone(), keep }).await;
@@ -251,6 +252,15 @@ impl Node {
     pub fn vacant(&self, prefix: &[u8]) -> Vacant {
         let (node, prefix) = (self.clone(), Bytes::copy_from_slice(prefix));
         Vacant { node, prefix, vacancies: self.consensus().vacancies(), told: Vacancies::default() }
+    }
+
+    /// Has the cluster go on above the highest epoch that this node knows. That needs a write only after a split or a recovery.
+    pub(super) async fn raise_epochs(&self) -> Result<(), ClaimError> {
+        let above = self.0.held.highest_epoch();
+        if self.consensus().with_claims(|claims, _| claims.last_epoch()) < above {
+            self.ask_claim(ClaimCommand::RaiseEpochs { above }).await?;
+        }
+        Ok(())
     }
 
     async fn ask_claim(&self, command: ClaimCommand) -> Result<Reply, ClaimError> {

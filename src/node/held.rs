@@ -4,6 +4,7 @@
 //! nobody knows whether it was taken. Invariant: this process does one thing with a name at a time, so a release cannot hit a later claim.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,7 +12,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout_at};
 
-use super::{Error, Event, Node};
+use super::{ClaimError, Error, Event, Node};
 use crate::command::{ClaimCommand, Command, Operation, Request};
 
 /// How many names one entry frees.
@@ -39,6 +40,10 @@ pub(super) struct Held {
     /// For each former owner, how many names came from it and the first one, until the history has them.
     moves: Mutex<BTreeMap<u64, (usize, Bytes)>>,
     moved: Notify,
+    /// The highest epoch that this node was given, or has brought from another cluster.
+    highest_epoch: AtomicU64,
+    /// The state may be behind `highest_epoch`.
+    behind: Notify,
 }
 
 impl Names {
@@ -65,6 +70,16 @@ impl Held {
             names.unwanted.insert(name.clone());
             self.unwanted.notify_one();
         }
+    }
+
+    pub(super) fn highest_epoch(&self) -> u64 {
+        self.highest_epoch.load(Ordering::Relaxed)
+    }
+
+    /// Notes the last epoch of a cluster that this node has left.
+    pub(super) fn bring_epoch(&self, epoch: u64) {
+        self.highest_epoch.fetch_max(epoch, Ordering::Relaxed);
+        self.behind.notify_one();
     }
 
     /// Counts a name that came from the node with this id.
@@ -109,6 +124,7 @@ impl<'a> Asking<'a> {
 
     /// The name was taken. Gives what tells of the claim's end, which may have come already.
     pub(super) fn granted(mut self, epoch: u64) -> watch::Receiver<()> {
+        self.node.0.held.highest_epoch.fetch_max(epoch, Ordering::Relaxed);
         let (sender, receiver) = watch::channel(());
         let mut names = self.node.0.held.names.lock();
         self.is_doubtful = !self.node.owns(self.name, epoch);
@@ -164,6 +180,7 @@ pub(super) async fn run(node: Node) {
         () = node.ends() => {}
         () = review(&node) => {}
         () = free(&node) => {}
+        () = raise_epochs(&node) => {}
         () = note_moves(&node) => {}
     }
     node.0.held.names.lock().held.clear();
@@ -183,6 +200,7 @@ async fn review(node: &Node) {
             },
         }
         node.review_claims();
+        node.0.held.behind.notify_one();
     }
 }
 
@@ -207,6 +225,16 @@ async fn free(node: &Node) {
             names.unwanted.remove(name);
         }
         held.settled.notify_waiters();
+    }
+}
+
+async fn raise_epochs(node: &Node) {
+    loop {
+        node.0.held.behind.notified().await;
+        // A cluster that refuses this has no claims yet. The next claim of this node asks again.
+        while let Err(ClaimError::Unanswered(_)) = node.raise_epochs().await {
+            sleep(PAUSE).await;
+        }
     }
 }
 

@@ -19,7 +19,7 @@ const FILES: &[&str] = &[
 ];
 
 /// Each level with the digest of its lines.
-const SEALED: &[(u16, u64)] = &[(2, 1_125_751_163_285_577_784), (3, 16_272_229_910_701_216_064)];
+const SEALED: &[(u16, u64)] = &[(2, 1_125_751_163_285_577_784), (3, 17_678_031_506_024_680_901)];
 
 /// FNV-1a over the lines of each level, without comments.
 fn digests(files: &[String]) -> Vec<(u16, u64)> {

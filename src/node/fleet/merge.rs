@@ -37,6 +37,7 @@ const NAMED_MAX: usize = 5;
 
 /// Tells the others what this node has brought, and sees to it in a task of its own.
 pub(super) async fn begin(node: &Node, brought: Brought) {
+    node.0.held.bring_epoch(brought.keyspace.claims().last_epoch());
     let told = format!("{} {}", brought.formation, brought.applied);
     node.0.membership.put(BROUGHT, &format!("{told} open")).await;
     let node = node.clone();

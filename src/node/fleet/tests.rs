@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 
-use crate::command::Reply;
+use crate::command::{ClaimCommand, Command, Reply};
 use crate::host::{MemoryHost, Place};
 use crate::node::bound_tests::{bulk, until};
 use crate::node::config::LostMajority;
@@ -200,6 +200,26 @@ async fn the_younger_of_two_clusters_yields_with_its_keys_and_its_bound_state() 
     assert!(matches!(ask(&all[0], "TTL young").await, Reply::Integer(900..=1000)));
     wait("the conflict is named", || all.iter().any(|it| names(it, "1 conflict, such as 'both'")))
         .await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_cluster_that_yields_loses_its_claims_and_epochs_still_grow() {
+    let mut world = World::new(&[1, 3]);
+    world.cut(&[1, 2], &[3, 4, 5]);
+    let (old, young) = (world.fleet(&[1, 2]).await, world.fleet(&[3, 4, 5]).await);
+    // As a clock that is a century ahead would.
+    let above = 1 << 52;
+    young[0].command(Command::Claim(ClaimCommand::RaiseEpochs { above })).await.unwrap();
+    let lost = young[0].claim(b"n").await.unwrap().unwrap();
+    lost.save("state".into()).await.unwrap();
+    world.kill(&young[0]).await;
+    world.network.heal();
+    let all = [&old, &young[1..]].concat();
+    one_cluster(&all).await;
+    let last = || old[0].consensus().with_claims(|claims, _| claims.last_epoch());
+    wait("the epoch is carried over", || last() > above).await;
+    let next = old[0].claim(b"n").await.unwrap().unwrap();
+    assert_eq!((next.epoch(), next.saved()), (lost.epoch() + 1, None));
 }
 
 #[tokio::test(start_paused = true)]
