@@ -20,6 +20,9 @@ const TURN_MS = 250;
 const FRESH_MS = 100;
 const RETRY_MS = 500;
 const RELEASE_TRIES = 5;
+/** A process that leaves disconnects a player so often, and faster if all of them would take longer than `PACED_MAX_MS`. */
+const PACE_MS = 20;
+const PACED_MAX_MS = 3_000;
 
 /** Holds the plan of a movable class. */
 const PLAN = Symbol("quorate.plan");
@@ -63,6 +66,8 @@ class Fleet {
   #underWay = new Set();
   /** @type {{ at: number, table: Promise<Map<string, Row>> } | undefined} */
   #copy;
+  #paceMs = 0;
+  #nextTurnAt = 0;
   #isAnnouncing = false;
   #isServing = false;
   isLeaving = false;
@@ -148,6 +153,7 @@ class Fleet {
       this.hasCrashed ||= error !== undefined;
       if (this.isLeaving) return;
       this.isLeaving = true;
+      this.#paceMs = Math.min(PACE_MS, PACED_MAX_MS / this.router.movableCount);
       // The balancer sends new connections elsewhere. Those that are open go on.
       if (http.listening) http.close();
       this.#announce();
@@ -159,6 +165,14 @@ class Fleet {
       await (exit ? this.driver.handle.shared.leave() : this.node.leave());
       if (exit) process.exit(error ? 1 : 0);
     };
+  }
+
+  /** Waits for a turn to disconnect players. All at once would queue at the other processes, and each would pause for longer. @param {number} players */
+  async turn(players) {
+    const now = performance.now();
+    const at = Math.max(now, this.#nextTurnAt);
+    this.#nextTurnAt = at + players * this.#paceMs;
+    if (!this.hasCrashed) await sleep(at - now);
   }
 
   /** Has a shutdown wait for something. @template T @param {Promise<T>} promise */

@@ -367,9 +367,14 @@ class Match {
     const until = performance.now() + HOOKS_MAX_MS;
     const isBusy = () => internals.isJoining(room) || [...this.#leaving.keys()].some((client) => !this.seats.isKept(client));
     const mustWait = () => performance.now() - this.#joinedAt < YOUNG_MS || (isBusy() && performance.now() < until);
+    const settle = async () => {
+      while (this.stage === "playing" && !this.#error && !fleet.hasCrashed && mustWait()) await sleep(LOOK_MS);
+    };
+    await settle();
+    await fleet.turn(room.clients.length);
     // A save that works shows that the last one will. Until then the room can still stay.
     await this.save();
-    while (this.stage === "playing" && !this.#error && !fleet.hasCrashed && mustWait()) await sleep(LOOK_MS);
+    await settle();
     this.isAboutToMove = false;
     if (this.stage !== "playing" || internals.isDisposing(room)) return true;
     const claim = /** @type {Claim} */ (this.#claim);

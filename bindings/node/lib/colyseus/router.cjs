@@ -97,10 +97,15 @@ class Router {
     });
   }
 
-  /** Waits until the players that this process forwards would reconnect if it ended. */
+  get movableCount() {
+    return this.#movable.size;
+  }
+
+  /** Waits until the players that this process forwards would reconnect. Then it disconnects those of movable rooms in turn. */
   async drain() {
     while (!this.fleet.hasCrashed && (this.#waiting.size > 0 || performance.now() - this.#joinedAt < YOUNG_MS)) await sleep(LOOK_MS);
     await sleep(FLUSH_MS);
+    await Promise.all([...this.#movable.keys()].map((socket) => this.fleet.turn(1).then(() => socket.destroy())));
   }
 
   /** While this process is cut off, disconnects each player of a movable room as soon as it would reconnect. */
