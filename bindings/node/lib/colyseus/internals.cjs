@@ -80,7 +80,7 @@ class Internals {
     return room.locked && room._lockedExplicitly;
   }
 
-  /** Calls `saved` when a seat was reserved, before the player hears of it. @param {Room} room @param {() => Promise<void>} saved */
+  /** Calls `saved` when a seat was reserved, before the player hears of it. @param {Room} room @param {() => Promise<unknown>} saved */
   afterReservation(room, saved) {
     const reserve = room._reserveSeat;
     room._reserveSeat = async (/** @type {any[]} */ ...words) => {
