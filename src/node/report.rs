@@ -160,7 +160,9 @@ impl Node {
         match self.phase() {
             Phase::Joining => (State::Joining, stuck.or_else(|| refused("in no cluster yet"))),
             Phase::Syncing => {
-                (State::Syncing, stuck.or_else(|| refused("catching up with the cluster")))
+                // A node cannot catch up with a halted cluster, so it names the halt and its remedy.
+                let halted = stuck.or_else(|| raft.halted.clone());
+                (State::Syncing, halted.or_else(|| refused("catching up with the cluster")))
             }
             Phase::Ready if stuck.is_some() => (State::Halted, stuck),
             Phase::Leaving => (State::Leaving, because("leaving")),

@@ -85,7 +85,9 @@ async fn step(shared: &Arc<Survival>) {
         && !view.is_overdue()
         && !(arbiter::may_branch(&view) && view.lost_for > CATCH_UP_MAX)
     {
-        return loss.halt(format!("this node has {last} of {furthest} committed entries"));
+        let remedy = arbiter::REMEDY;
+        return loss
+            .halt(format!("this node has {last} of {furthest} committed entries; {remedy}"));
     }
     // Beyond what one that is dead may have begun alone.
     let before = view.claim.map_or_else(|| shared.links.formation(), |claim| claim.next);
@@ -99,7 +101,7 @@ async fn step(shared: &Arc<Survival>) {
         Action::Halt(reason) => loss.halt(reason),
         Action::Ask(nodes) => loss.note(ask(shared, &nodes, &Call::Survey).await),
         Action::Await(node) => {
-            loss.halt(format!("the majority is dead; node {node} has more, and is waited for"));
+            loss.halt(format!("the majority is dead; this node waits for node {node}, which has more entries; if that node is gone, run `quorate recover`"));
         }
         Action::Collect(nodes) => collect(shared, next_of(shared, &view, before), &nodes).await,
         Action::Reform => go_on(shared, &view, before).await,

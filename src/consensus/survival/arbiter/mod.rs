@@ -25,7 +25,7 @@ const PROOF_AGE: Duration = Duration::from_secs(2);
 /// For how long the survivor that goes on waits for entries or a journal that another node has.
 pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 /// What ends a halt.
-const REMEDY: &str = "start the missing processes again on their machines, or mend the network. If they are gone for good, run `quorate recover`; with lost_majority=continue, survivors go on by themselves";
+pub(crate) const REMEDY: &str = "start the missing processes again on their machines, or mend the network. If they are gone for good, run `quorate recover`; with lost_majority=continue, survivors go on by themselves";
 
 /// What one of the others has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
