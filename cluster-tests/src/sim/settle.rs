@@ -88,7 +88,13 @@ pub(super) fn unrest(world: &World) -> Option<String> {
     let expected = expected - usize::from(expected > 2 && expected.is_multiple_of(2));
     // A fleet has five voters where it has the machines for them.
     let is_five = world.setup.fleet.is_some() && voters.len() == 5;
-    if voters.len() != expected && !is_five || !voters.iter().all(|voter| alive.contains(voter)) {
+    let are_living = voters.iter().all(|voter| alive.contains(voter));
+    // Two or four that all vote bear no more failures without a dead voter, so it keeps its vote until a node comes.
+    let keeps_a_dead_one = world.setup.fleet.is_some()
+        && alive.len().is_multiple_of(2)
+        && voters.len() == alive.len() + 1
+        && alive.iter().all(|node| voters.contains(node));
+    if !(are_living && (voters.len() == expected || is_five) || keeps_a_dead_one) {
         return Some(format!("{} voters, expected {expected} of the living", voters.len()));
     }
     if let Some((number, status)) =

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use quorate::command::{Operation, Reply, Request};
 use quorate::ids::{FormationId, NodeId};
-use quorate::node::Consistency;
+use quorate::node::{Consistency, Status};
 
 use super::players::{Mark, ROOMS};
 use crate::check::history::Call;
@@ -25,6 +25,8 @@ const REST_MAX: Duration = Duration::from_secs(30);
 const CARRY_MAX: Duration = Duration::from_secs(10);
 /// For how long a node may be the only one that has keys which it carries over.
 const HANDED_ON: Duration = Duration::from_secs(1);
+/// A link notices within this time that it is broken.
+const CALM: Duration = Duration::from_millis(1_600);
 
 /// Why the default must wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -59,6 +61,29 @@ pub(in crate::sim) fn wait_for_one_cluster(world: &mut World) {
         world.find("the fleet was only scaled, and has split or lost writes");
     }
     find_lost_keys(world);
+    wait_for_calm(world);
+}
+
+/// Waits until the votes and the lead have stopped moving, and each link that a cut has broken is dialled again. A write may be slow
+/// during a hand-over, and a broken link loses messages and says so. The last checks allow neither.
+fn wait_for_calm(world: &mut World) {
+    let is_idle = |(_, status): &(usize, Status)| {
+        status.manager.as_ref().is_none_or(|manager| manager.decision.starts_with("nothing"))
+    };
+    let mut since = world.now;
+    let is_calm = |world: &mut World| {
+        if !world.is_at(Duration::from_millis(200)) {
+            return false;
+        }
+        if unrest(world).is_some() || !world.statuses().iter().all(is_idle) {
+            since = world.now;
+        }
+        world.now >= since + CALM
+    };
+    if world.findings().is_empty() && !world.run_until(world.now + REST_MAX, is_calm) {
+        let says = says(world);
+        world.find(format!("the votes still move after {REST_MAX:?}: {says}"));
+    }
 }
 
 fn comes_to_rest(world: &mut World, begun: Duration) -> bool {
