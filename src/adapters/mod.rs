@@ -1,7 +1,10 @@
-//! Doors: what lets programs that are not ours use a node.
+//! The listeners through which other programs use a node.
 //!
-//! Owns nothing itself. Each door knows the node below it and no other door. Invariant: whatever comes through a door
-//! is bounded before it reaches the node.
+//! `http` and `resp` each speak one protocol and do not know each other. [`Ports`] opens both for an embedded node. Invariant: whatever
+//! a client sends is bounded before it reaches the node.
 
 pub mod http;
+mod ports;
 pub mod resp;
+
+pub use self::ports::{PortError, Ports, PrivateRedis};

@@ -151,6 +151,7 @@ impl Node {
             patterns: Patterns::new(&config.bind),
             tunnels: crate::tunnel::Tunnels::new(transport.clone()),
             held: super::held::Held::default(),
+            ports: super::ports::Addresses::default(),
             config,
             transport,
             membership,

@@ -36,6 +36,7 @@ mod messages;
 pub mod meter;
 mod notify;
 pub mod overview;
+mod ports;
 #[cfg(test)]
 mod random_tests;
 mod reading;
@@ -101,6 +102,7 @@ struct Inner {
     tunnels: Tunnels,
     held: held::Held,
     patterns: Patterns,
+    ports: ports::Addresses,
     /// The bits of [`Flags`].
     notify: AtomicU16,
     /// Whether keyspace notifications are given already: what a node catches up with at its start is no news.

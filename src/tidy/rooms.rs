@@ -57,6 +57,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("mlua", &["scripts"]),
     ("sha1_smol", &["command"]),
     ("axum", &["adapters/http"]),
+    ("tower_service", &["adapters/http"]),
     ("base64", &["adapters/http"]),
     ("clap", &["main", "cli"]),
     ("tracing_subscriber", &["main", "cli", "bindings/node"]),

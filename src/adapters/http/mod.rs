@@ -7,6 +7,7 @@ mod backup;
 mod caller;
 mod config;
 mod follow;
+mod handler;
 mod listener;
 mod metrics;
 mod page;
@@ -30,6 +31,7 @@ use tokio::task::JoinHandle;
 
 use self::caller::Caller;
 pub use self::config::Config;
+pub use self::handler::{Answer, Handler};
 use self::listener::BoundedListener;
 use self::recover::Recover;
 use crate::bridge::Bridge;
@@ -116,6 +118,14 @@ impl Server {
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
+    }
+}
+
+impl Config {
+    /// Checks the password file, if the port is enabled.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let checked = if self.enabled { page::password(self).map(drop) } else { Ok(()) };
+        checked.map_err(|source| Error::Bind { address: self.listen, source })
     }
 }
 

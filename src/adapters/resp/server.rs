@@ -130,13 +130,34 @@ impl Server {
     pub(super) async fn bind_backend(
         backend: Arc<dyn Backend>,
         bridge: Option<Bridge>,
-        mut config: Config,
+        config: Config,
     ) -> Result<Self, Error> {
         let password = admission(&config)?;
         let address = config.listen;
         let failed = |source| Error::Bind { address, source };
         let listener = TcpListener::bind(address).await.map_err(failed)?;
-        let address = listener.local_addr().map_err(failed)?;
+        Self::start(listener, backend, bridge, (config, password), true).map_err(failed)
+    }
+
+    /// Serves a port that is bound already, as a single Redis, and does not announce it to other nodes.
+    pub(crate) fn private(
+        listener: TcpListener,
+        node: Node,
+        config: Config,
+        password: Password,
+    ) -> io::Result<Self> {
+        let config = Config { listen: listener.local_addr()?, cluster: false, ..config };
+        Self::start(listener, Arc::new(node), None, (config, Some(password)), false)
+    }
+
+    fn start(
+        listener: TcpListener,
+        backend: Arc<dyn Backend>,
+        bridge: Option<Bridge>,
+        (mut config, password): (Config, Option<Password>),
+        is_announced: bool,
+    ) -> io::Result<Self> {
+        let address = listener.local_addr()?;
         config.clients_max = files::clients_max(config.clients_max);
         let shared = Arc::new(Shared {
             patterns: backend.patterns(),
@@ -157,7 +178,7 @@ impl Server {
             config,
         });
         let (stop, stopped) = oneshot::channel();
-        let task = tokio::spawn(serve(listener, shared, stopped));
+        let task = tokio::spawn(serve(listener, shared, is_announced, stopped));
         Ok(Self { address, stop: Some(stop), task })
     }
 
@@ -225,13 +246,20 @@ fn password(config: &Config) -> Result<Option<Password>, Error> {
 }
 
 /// Lets clients in until `stopped` resolves; then ends them all.
-async fn serve(listener: TcpListener, shared: Arc<Shared>, mut stopped: oneshot::Receiver<()>) {
+async fn serve(
+    listener: TcpListener,
+    shared: Arc<Shared>,
+    is_announced: bool,
+    mut stopped: oneshot::Receiver<()>,
+) {
     let mut connections = JoinSet::new();
     let mut reserve = Reserve::new();
     let mut seconds = beat::every(Duration::from_secs(1));
     // It ends when this is dropped.
     let mut discovery = JoinSet::new();
-    discovery.spawn(discovery::run(Arc::clone(&shared)));
+    if is_announced {
+        discovery.spawn(discovery::run(Arc::clone(&shared)));
+    }
     loop {
         tokio::select! {
             biased;
@@ -263,7 +291,9 @@ async fn serve(listener: TcpListener, shared: Arc<Shared>, mut stopped: oneshot:
     }
     drop(listener);
     drop(discovery);
-    shared.backend.tell_door(None).await;
+    if is_announced {
+        shared.backend.tell_door(None).await;
+    }
     shared.registry.all().iter().for_each(|card| card.kill());
     let all_ended = async { while connections.join_next().await.is_some() {} };
     if timeout(SHUTDOWN_GRACE, all_ended).await.is_err() {

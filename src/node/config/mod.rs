@@ -30,7 +30,7 @@ use crate::pubsub;
 use crate::scripts;
 use crate::transport::{self, Credentials, Secret};
 
-/// The settings of a node, without doors.
+/// The settings of a node, without its ports. [`Ports::read`](crate::adapters::Ports::read) reads a file with them.
 pub type Config = File<Unread, Unread>;
 
 /// A whole configuration: the node's tables, and those of its doors, whose types the program hands in.
@@ -65,13 +65,18 @@ pub struct File<R, H> {
     pub http: H,
 }
 
-/// The table of a door that is not there: whatever it holds is passed over.
+/// The table of a port that is not opened. Reading one logs a warning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Unread;
 
 impl<'de> Deserialize<'de> for Unread {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
-        IgnoredAny::deserialize(input).map(|_| Self)
+        if Option::<IgnoredAny>::deserialize(input)?.is_some() {
+            tracing::warn!(
+                "a table [resp] or [http] has no effect in a `Config`; read the file with `adapters::Ports::read` to open the ports"
+            );
+        }
+        Ok(Self)
     }
 }
 

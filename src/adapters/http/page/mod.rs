@@ -69,7 +69,16 @@ const HEADERS: [(&str, &str); 6] = [
 /// When the file of the password cannot be read, or holds none.
 pub(super) fn router(node: Node, config: &Config) -> io::Result<Router> {
     let admission = Admission::new(password(config)?);
-    let paths = Router::new()
+    Ok(routes(node).layer(from_fn_with_state(admission, admit)).layer(map_response(guarded)))
+}
+
+/// The same for a server that has a login of its own.
+pub(super) fn without_password(node: Node) -> Router {
+    routes(node).layer(map_response(guarded))
+}
+
+fn routes(node: Node) -> Router {
+    Router::new()
         .route("/", get(|| async { file(HTML, include_str!("page.html")) }))
         .route("/page/{file}", get(part))
         .route("/page/cluster", get(cluster))
@@ -77,11 +86,10 @@ pub(super) fn router(node: Node, config: &Config) -> io::Result<Router> {
         .route("/page/rooms/{from}", get(rooms::all))
         .route("/page/rooms/{from}/{*find}", get(rooms::found))
         .route("/page/key/{*name}", get(key::answer))
-        .with_state(node);
-    Ok(paths.layer(from_fn_with_state(admission, admit)).layer(map_response(guarded)))
+        .with_state(node)
 }
 
-fn password(config: &Config) -> io::Result<Option<Password>> {
+pub(super) fn password(config: &Config) -> io::Result<Option<Password>> {
     let Some(path) = &config.password_file else { return Ok(None) };
     let failed = |error: &dyn std::fmt::Display| {
         io::Error::other(format!("http.password_file {}: {error}", path.display()))

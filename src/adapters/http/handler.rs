@@ -1,0 +1,79 @@
+//! The page, the health checks and the metrics for a server that the game runs itself.
+//!
+//! Owns the call of the routes without a socket. Does not check who asks: the game's own login does. Invariant: it has no route that
+//! changes the node or gives out a backup.
+
+use std::sync::Arc;
+
+use axum::Router;
+use axum::body::{Body, to_bytes};
+use axum::http::{Request, StatusCode};
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use tower_service::Service;
+
+use super::page;
+use crate::node::Node;
+
+/// The largest body of an answer.
+const BODY_MAX: usize = 64 * 1024 * 1024;
+
+/// Answers the `GET` requests of the page, `/healthz`, `/readyz`, `/status` and `/metrics`. Cheap to clone.
+///
+/// It asks for no password, so mount it behind a login. The page uses relative URLs: any path that ends with `/` will do.
+#[derive(Clone, Debug)]
+pub struct Handler(Router);
+
+/// An HTTP response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Answer {
+    /// The status code.
+    pub status: u16,
+    /// The headers, with their names in lower case.
+    pub headers: Vec<(String, String)>,
+    /// The whole body.
+    pub body: Bytes,
+}
+
+impl Answer {
+    fn failure(status: StatusCode, text: &str) -> Self {
+        let kind = ("content-type".to_owned(), "text/plain; charset=utf-8".to_owned());
+        Self { status: status.as_u16(), headers: vec![kind], body: format!("{text}\n").into() }
+    }
+}
+
+impl Handler {
+    /// Makes the handler of `node`.
+    #[must_use]
+    pub fn new(node: &Node) -> Self {
+        let asked = node.clone();
+        let health = super::router(Arc::new(move || asked.status()));
+        Self(health.merge(page::without_password(node.clone())))
+    }
+
+    /// Answers a `GET` request. `path` is what follows the place where the handler is mounted, with its query: `/` is the page.
+    #[must_use]
+    pub fn get(&self, path: &str) -> BoxFuture<'static, Answer> {
+        let (mut routes, request) = (self.0.clone(), Request::get(path).body(Body::empty()));
+        Box::pin(async move {
+            let Ok(request) = request else {
+                return Answer::failure(
+                    StatusCode::BAD_REQUEST,
+                    "the path is not a valid URL path",
+                );
+            };
+            // A router is always ready.
+            let Ok(response) = routes.call(request).await;
+            let (head, body) = response.into_parts();
+            let Ok(body) = to_bytes(body, BODY_MAX).await else {
+                let text = format!("the answer exceeds the limit of {BODY_MAX} bytes");
+                return Answer::failure(StatusCode::INTERNAL_SERVER_ERROR, &text);
+            };
+            let headers = head.headers.iter().filter_map(|(name, value)| {
+                Some((name.as_str().to_owned(), value.to_str().ok()?.to_owned()))
+            });
+            Answer { status: head.status.as_u16(), headers: headers.collect(), body }
+        })
+    }
+}

@@ -1,0 +1,65 @@
+//! The addresses of an embedded node's HTTP port and Redis port.
+//!
+//! Owns what the node and its neighbours know about them. Opens nothing; `adapters` does. Invariant: an address is announced to other
+//! nodes only while this process listens on it.
+
+use std::net::SocketAddr;
+
+use parking_lot::Mutex;
+
+use super::Node;
+use crate::membership::Facts;
+
+/// The gossip fact with the address of the HTTP port. An empty text stands for none.
+const HTTP_FACT: &str = "http";
+
+/// The addresses at which this machine serves the node's ports.
+#[derive(Debug, Default)]
+pub(super) struct Addresses {
+    http: Mutex<Option<SocketAddr>>,
+    redis: Mutex<Option<SocketAddr>>,
+}
+
+impl Node {
+    /// Gives the address of the page, if [`Ports`](crate::adapters::Ports) has opened it. Another process of this machine may be the one
+    /// that serves it.
+    #[must_use]
+    pub fn http_address(&self) -> Option<SocketAddr> {
+        *self.0.ports.http.lock()
+    }
+
+    /// Gives the address of the Redis port in the same way.
+    #[must_use]
+    pub fn redis_address(&self) -> Option<SocketAddr> {
+        *self.0.ports.redis.lock()
+    }
+
+    pub(crate) fn set_http_address(&self, address: SocketAddr) {
+        *self.0.ports.http.lock() = Some(address);
+    }
+
+    pub(crate) fn set_redis_address(&self, address: SocketAddr) {
+        *self.0.ports.redis.lock() = Some(address);
+    }
+
+    /// Tells the other nodes where this process listens for HTTP, or that it no longer does.
+    pub(crate) async fn announce_http_port(&self, address: Option<SocketAddr>) {
+        let text = address.map(|address| address.to_string()).unwrap_or_default();
+        self.0.membership.put(HTTP_FACT, &text).await;
+    }
+
+    /// Tells whether a living member on this machine announces `port` in the fact that `read` picks.
+    pub(crate) fn is_announced_here(
+        &self,
+        read: fn(&Facts) -> Option<SocketAddr>,
+        port: u16,
+    ) -> bool {
+        let host = self.0.config.node.host.as_deref();
+        let is_here = |facts: &Facts| {
+            facts.address.ip() == self.address().ip() || Some(facts.host.as_str()) == host
+        };
+        let view = self.0.membership.view();
+        let mut neighbours = view.values().filter(|member| member.alive && is_here(&member.facts));
+        neighbours.any(|member| read(&member.facts).is_some_and(|address| address.port() == port))
+    }
+}
