@@ -1,46 +1,55 @@
-//! An embedded cluster for game servers: agreed state and messages inside the processes themselves, and the Redis protocol.
-//!
-//! Owns nothing but the list of rooms; ARCHITECTURE.md is their map. [`Node`] is the way in. What is re-exported here is
-//! for users only: rooms import from the room that owns a name.
+//! An embedded cluster for game servers: shared state and messages inside the game processes, with no server to run.
 //!
 //! ```
-//! use quorate::command::{Command, Reply};
-//! use quorate::pubsub::Kind;
-//! use quorate::{Config, Node};
-//!
 //! #[tokio::main]
-//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
-//!     // Without seeds and secret: a cluster of one, which nobody can join.
-//!     let node = Node::start(Config::default()).await?;
-//!     node.ready().await;
+//! async fn main() -> quorate::Result<()> {
+//!     // Without `alone`, it joins the fleet of QUORATE_URL, or else the processes of this machine.
+//!     let node = quorate::Node::builder().cluster("my-game").alone().start().await?;
+//!     let db = node.db();
+//!     db.bound().hset("players", "ann", "lobby").await?; // removed when this process ends
+//!     assert_eq!(db.incr("visits").await?, 1);
 //!
-//!     let set = Command::parse(&["SET".into(), "greeting".into(), "hello".into()])?;
-//!     assert_eq!(node.command(set).await?, Reply::Ok);
-//!     let get = Command::parse(&["GET".into(), "greeting".into()])?;
-//!     assert_eq!(node.command(get).await?, Reply::Bulk("hello".into()));
-//!
-//!     let listener = node.subscriber();
-//!     listener.subscribe(Kind::Channel, b"news")?.in_effect().await;
-//!     let receivers = node.publish(Kind::Channel, b"news", "hi".into())?.await;
-//!     assert_eq!(receivers, 1);
-//!     let message = listener.receive().await?.message().expect("nothing is missing");
-//!     assert_eq!(message.payload, "hi");
+//!     let mut news = db.subscribe::<String>("news").await?;
+//!     db.publish("news", "hi").await?;
+//!     assert_eq!(news.next().await.expect("the node runs")?.payload, "hi");
 //!
 //!     node.leave().await;
 //!     Ok(())
 //! }
 //! ```
+//!
+//! | to | see |
+//! |---|---|
+//! | start a node, with its page and its Redis port | [`Builder`] |
+//! | read and write the shared state | [`Db`], [`Json`], [`Watch`] |
+//! | know whether a failed call had an effect | [`Error`] |
+//! | send and receive messages | [`Db::publish`], [`Subscription`], [`Node::request`] |
+//! | give a room one owner, and reach it | [`Node::claim`], [`Node::connect`] |
+//! | use a node from a loop that is not async | [`TickHandle`] |
+//! | list rooms as Colyseus does | [`presence`] |
+//!
+//! In the repository, `docs/rust.md` is the guide, `config/node.toml` explains each key of [`Config`], and `examples/four-in-a-row` is a
+//! whole game.
 
+// The reference shows what a game needs. Hidden modules stay public for older programs. Clippy still checks the docs of those marked
+// by `cfg_attr`.
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod adapters;
+mod api;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod bridge;
 #[doc(hidden)]
 pub mod codec;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod command;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod consensus;
 #[doc(hidden)]
 pub mod host;
 pub mod ids;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod keyspace;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod membership;
 pub mod node;
 pub mod presence;
@@ -50,15 +59,27 @@ pub mod rdb;
 pub mod rendezvous;
 #[doc(hidden)]
 pub mod resp;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod scripts;
 #[doc(hidden)]
 pub mod storage;
 #[cfg(test)]
 mod tidy;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod time;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod transport;
 pub mod tunnel;
 
+pub use self::api::{
+    Arg, Args, Builder, Call, Calls, Db, Effect, Error, ErrorKind, FromValue, Json, Message,
+    Pending, Result, Subscription, TickHandle, Ttl, Value, Watch,
+};
+#[doc(inline)]
+pub use self::command::StreamId;
+#[doc(inline)]
+pub use self::consensus::Receipt;
+#[doc(inline)]
 pub use self::node::{Config, Node};
 
 /// The examples of the manual, which are tested with those of the code.

@@ -31,6 +31,7 @@ const FLOORS: &[(&str, u8)] = &[
     ("adapters", 7),
     ("adapters/resp", 7),
     ("adapters/http", 7),
+    ("api", 8),
     ("cli", 8),
     ("main", 8),
     ("tidy", 8),

@@ -1,0 +1,128 @@
+//! Rust values as the words of a command.
+//!
+//! Owns the text form of numbers and flags, and how tuples and collections are flattened. Pure. Invariant: what [`Arg`] writes,
+//! [`FromValue`](super::FromValue) reads back as the same value.
+
+use std::borrow::Cow;
+use std::collections::{BTreeMap, HashMap};
+
+use bytes::Bytes;
+use serde::Serialize;
+
+use super::{Error, Json, Result};
+use crate::command::StreamId;
+use crate::ids::NodeId;
+
+/// One word of a command: a key, a field or a value. Text, bytes, numbers, `bool` and [`Json`] are words.
+pub trait Arg {
+    /// Gives the bytes of the word.
+    ///
+    /// # Errors
+    /// When the value cannot be encoded.
+    fn to_bytes(&self) -> Result<Bytes>;
+}
+
+/// Any number of words: one [`Arg`], or a tuple, an array, a slice, a `Vec`, an `Option` or a borrowed map of them. `()` is no word.
+pub trait Args {
+    /// Appends the words.
+    ///
+    /// # Errors
+    /// When a value cannot be encoded.
+    fn append_to(&self, words: &mut Vec<Bytes>) -> Result<()>;
+}
+
+macro_rules! arg_by {
+    (|$value:ident| $bytes:expr, $($type:ty),+) => {$(
+        impl Arg for $type {
+            fn to_bytes(&self) -> Result<Bytes> {
+                let $value = self;
+                Ok($bytes)
+            }
+        }
+    )+};
+}
+
+arg_by!(|text| Bytes::copy_from_slice(text.as_bytes()), str, String, Cow<'_, str>);
+arg_by!(|bytes| Bytes::copy_from_slice(bytes), [u8], Vec<u8>);
+arg_by!(|bytes| bytes.clone(), Bytes);
+arg_by!(|flag| Bytes::from(if *flag { "1" } else { "0" }), bool);
+// Not `u8`: a slice of it is one word.
+arg_by!(|number| number.to_string().into(), i8, i16, i32, i64, isize, u16, u32, u64, usize);
+arg_by!(|value| value.to_string().into(), f32, f64, StreamId, NodeId);
+
+impl<const N: usize> Arg for [u8; N] {
+    fn to_bytes(&self) -> Result<Bytes> {
+        Ok(Bytes::copy_from_slice(self))
+    }
+}
+
+impl<T: Arg + ?Sized> Arg for &T {
+    fn to_bytes(&self) -> Result<Bytes> {
+        (**self).to_bytes()
+    }
+}
+
+impl<T: Serialize> Arg for Json<T> {
+    fn to_bytes(&self) -> Result<Bytes> {
+        let refused = |error| Error::conversion(format_args!("cannot write JSON: {error}"));
+        serde_json::to_vec(&self.0).map(Bytes::from).map_err(refused)
+    }
+}
+
+impl<T: Arg> Args for T {
+    fn append_to(&self, words: &mut Vec<Bytes>) -> Result<()> {
+        words.push(self.to_bytes()?);
+        Ok(())
+    }
+}
+
+impl Args for () {
+    fn append_to(&self, _: &mut Vec<Bytes>) -> Result<()> {
+        Ok(())
+    }
+}
+
+macro_rules! args_of_each {
+    ($([$($generics:tt)+] $type:ty),+) => {$(
+        impl<$($generics)+> Args for $type {
+            fn append_to(&self, words: &mut Vec<Bytes>) -> Result<()> {
+                self.iter().try_for_each(|item| item.append_to(words))
+            }
+        }
+    )+};
+}
+
+args_of_each!(
+    [T: Args] Option<T>,
+    [T: Args] Vec<T>,
+    [T: Args] &Vec<T>,
+    [T: Args] &[T],
+    [T: Args, const N: usize] [T; N],
+    [T: Args, const N: usize] &[T; N],
+    [K: Arg, V: Arg] &BTreeMap<K, V>,
+    [K: Arg, V: Arg, S] &HashMap<K, V, S>
+);
+
+macro_rules! args_of_tuples {
+    () => {};
+    ($first:ident $($rest:ident)*) => {
+        impl<$first: Args, $($rest: Args),*> Args for ($first, $($rest,)*) {
+            #[expect(non_snake_case, reason = "each part is named after its type")]
+            fn append_to(&self, words: &mut Vec<Bytes>) -> Result<()> {
+                let ($first, $($rest,)*) = self;
+                $first.append_to(words)?;
+                $($rest.append_to(words)?;)*
+                Ok(())
+            }
+        }
+        args_of_tuples!($($rest)*);
+    };
+}
+
+args_of_tuples!(A B C D E F G H I J K L);
+
+pub(super) fn words_of(arguments: &impl Args) -> Result<Vec<Bytes>> {
+    let mut words = Vec::new();
+    arguments.append_to(&mut words)?;
+    Ok(words)
+}

@@ -1,0 +1,217 @@
+//! Starts a node inside a program.
+//!
+//! Owns the choice between a fleet, the processes of this machine, and a configured cluster. `rendezvous` finds the others, and `adapters`
+//! opens the ports. Invariant: a setting that cannot take effect is an error, and a start that fails leaves no node behind.
+
+use std::fmt::Display;
+use std::net::{SocketAddr, ToSocketAddrs};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+
+use super::{Error, ErrorKind, Result, TickHandle};
+use crate::adapters::Ports;
+use crate::node::config::Url;
+use crate::node::{Config, Node};
+use crate::rendezvous;
+
+/// Starts a [`Node`]. Mistakes in the options are reported by [`Builder::start`].
+///
+/// | given | the node joins |
+/// |---|---|
+/// | [`Builder::url`], or `QUORATE_URL` in the environment | that fleet |
+/// | nothing | the processes of this user on this machine that name the same [cluster](Builder::cluster) |
+/// | a configuration with seeds, a secret or a data folder | the cluster that it describes |
+/// | [`Builder::alone`] | no other node |
+///
+/// ```no_run
+/// # async fn example() -> quorate::Result<()> {
+/// let node = quorate::Node::builder()
+///     .cluster("my-game")
+///     .http("127.0.0.1:7380")
+///     .redis("127.0.0.1:6379")
+///     .start()
+///     .await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, Default)]
+#[must_use = "no node runs before `start`"]
+pub struct Builder {
+    config: Config,
+    ports: Ports,
+    cluster: Option<String>,
+    url: Option<Url>,
+    is_alone: bool,
+    folder: Option<PathBuf>,
+    keep_state: Option<Duration>,
+    http: Option<SocketAddr>,
+    redis: Option<SocketAddr>,
+    mistake: Option<Error>,
+}
+
+impl Node {
+    /// Begins to start a node; see [`Builder`].
+    pub fn builder() -> Builder {
+        Builder::default()
+    }
+}
+
+fn wrong(text: impl Display) -> Error {
+    Error::new(ErrorKind::Config, text)
+}
+
+/// Prefers IPv4, which all clients of `localhost` reach.
+fn resolve(option: &str, address: impl ToSocketAddrs) -> Result<SocketAddr> {
+    let refused = |why: &dyn Display| wrong(format_args!("{option}: {why}; the form is IP:PORT"));
+    let addresses = address.to_socket_addrs().map_err(|error| refused(&error))?;
+    addresses.min_by_key(SocketAddr::is_ipv6).ok_or_else(|| refused(&"no address"))
+}
+
+impl Builder {
+    /// Names the cluster, with 1 to 63 of `a-z`, `0-9` and `-`. Name it, or all programs on a machine share the cluster `quorate`.
+    /// A name in the URL takes precedence.
+    pub fn cluster(mut self, name: impl Into<String>) -> Self {
+        self.cluster = Some(name.into());
+        self
+    }
+
+    /// Joins the fleet of a URL such as `quorate://SECRET@game.internal`, and ignores `QUORATE_URL`.
+    pub fn url(mut self, url: &str) -> Self {
+        self.url = self.note(url.parse::<Url>().map_err(Error::from));
+        self
+    }
+
+    /// Starts an empty cluster of one, and ignores `QUORATE_URL`. Use it in tests.
+    pub const fn alone(mut self) -> Self {
+        self.is_alone = true;
+        self
+    }
+
+    /// Serves the page, the health checks and the metrics at `address`. All processes of a machine may name the same one: one serves it,
+    /// and another takes over when that one ends. [`Node::http_address`] tells which port 0 has become.
+    pub fn http(mut self, address: impl ToSocketAddrs) -> Self {
+        self.http = self.note(resolve("http", address));
+        self
+    }
+
+    /// Serves the Redis protocol at `address`, shared as with [`Builder::http`]. An address that other machines reach needs a password
+    /// under `[resp]` in the [configuration file](Builder::config_file).
+    pub fn redis(mut self, address: impl ToSocketAddrs) -> Self {
+        self.redis = self.note(resolve("redis", address));
+        self
+    }
+
+    /// Sets all other settings. The options of this builder take precedence.
+    pub fn config(mut self, config: Config) -> Self {
+        self.config = config;
+        self
+    }
+
+    /// Reads all other settings from a TOML file, in place of [`Builder::config`]. A table `[http]` or `[resp]` opens its port.
+    pub fn config_file(mut self, path: impl AsRef<Path>) -> Self {
+        let path = path.as_ref();
+        let refused = |why: &dyn Display| wrong(format_args!("{}: {why}", path.display()));
+        let text = std::fs::read_to_string(path).map_err(|error| refused(&error));
+        let read = text.and_then(|text| Ports::read(&text).map_err(|error| refused(&error)));
+        (self.config, self.ports) = self.note(read).unwrap_or_default();
+        self
+    }
+
+    /// Sets the folder in which the processes of this machine meet, in place of `QUORATE_RENDEZVOUS`. It must be on a local disk.
+    pub fn folder(mut self, folder: impl Into<PathBuf>) -> Self {
+        self.folder = Some(folder.into());
+        self
+    }
+
+    /// Sets how long the state outlives the last process of this machine. The default is ten minutes. With zero, nothing is saved.
+    pub const fn keep_state(mut self, time: Duration) -> Self {
+        self.keep_state = Some(time);
+        self
+    }
+
+    /// Starts the node, and returns when it is ready. A node of a fleet waits until it finds the others; meanwhile its log and its
+    /// page say what it waits for. End it with [`Node::leave`], which also closes its ports.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Config`] when an option, a file or a port cannot be used. [`ErrorKind::Unavailable`] when the processes of this
+    /// machine do not answer within 30 s, or the node stops before it is ready.
+    ///
+    /// # Cancel safety
+    /// Not safe: a node that was started keeps running.
+    // A plain function, so that the start is compiled here once and not again in each program.
+    pub fn start(mut self) -> BoxFuture<'static, Result<Node>> {
+        Box::pin(async move {
+            let mut ports = std::mem::take(&mut self.ports);
+            ports = self.http.into_iter().fold(ports, Ports::http);
+            ports = self.redis.into_iter().fold(ports, Ports::redis);
+            ports.check().map_err(wrong)?;
+            let node = self.begin().await?;
+            if let Err(error) = serve(&node, &ports).await {
+                node.leave().await;
+                return Err(error);
+            }
+            Ok(node)
+        })
+    }
+
+    /// Starts the node on threads of its own, for a program that is not async. Blocks until it is ready.
+    ///
+    /// # Errors
+    /// As [`Builder::start`], and when the system gives no thread.
+    ///
+    /// # Panics
+    /// When async code calls it.
+    pub fn start_blocking(self) -> Result<TickHandle> {
+        let mut threads = tokio::runtime::Builder::new_multi_thread();
+        let runtime = threads.worker_threads(1).thread_name("quorate").enable_all().build();
+        let runtime = runtime.map_err(|error| {
+            Error::new(ErrorKind::Unavailable, format_args!("cannot start the runtime: {error}"))
+        })?;
+        Ok(TickHandle::owning(runtime.block_on(self.start())?, runtime))
+    }
+
+    /// Keeps the first mistake for the start.
+    fn note<T>(&mut self, outcome: Result<T>) -> Option<T> {
+        outcome.map_err(|error| self.mistake.get_or_insert(error)).ok()
+    }
+
+    async fn begin(self) -> Result<Node> {
+        let Self { mut config, cluster, url, is_alone, folder, keep_state, mistake, .. } = self;
+        mistake.map_or(Ok(()), Err)?;
+        if let Some(name) = cluster {
+            config.cluster.id = name.parse().map_err(rendezvous::Error::Name)?;
+        }
+        let has_peers = !config.node.seeds.is_empty() || config.cluster.bootstrap_expect != 1;
+        if is_alone && (url.is_some() || has_peers) {
+            return Err(wrong("a node that is alone takes no url, seeds or bootstrap_expect"));
+        }
+        let url = if url.is_some() || is_alone { url } else { Url::from_env_for(&config)? };
+        let is_configured = has_peers || config.can_be_joined() || config.node.data_dir.is_some();
+        if url.is_none() && (is_alone || is_configured) {
+            if folder.is_some() || keep_state.is_some() {
+                return Err(wrong(
+                    "folder and keep_state are for processes that find each other by themselves; set node.data_dir instead",
+                ));
+            }
+            return Ok(Node::start(config).await?);
+        }
+        let mut options = rendezvous::Options::default();
+        options = url.into_iter().fold(options, rendezvous::Options::url);
+        options = folder.as_deref().into_iter().fold(options, rendezvous::Options::folder);
+        options = keep_state.into_iter().fold(options, rendezvous::Options::keep_state);
+        let name = config.cluster.id.to_string();
+        Ok(options.begin(&name, config).await?)
+    }
+}
+
+/// Opens the ports first, so that the page can say why the node is not ready.
+async fn serve(node: &Node, ports: &Ports) -> Result<()> {
+    ports.open(node).await.map_err(wrong)?;
+    tokio::select! {
+        biased;
+        () = node.ready() => Ok(()),
+        why = node.stopped() => Err(rendezvous::Error::Stopped(why).into()),
+    }
+}

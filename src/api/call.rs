@@ -1,0 +1,112 @@
+//! A call that is not sent yet, with the type of its reply.
+//!
+//! Owns the step from a reply to that type, and the effect of an error in that step. `job.rs` sends the call. Invariant: a refusal is never
+//! converted to a value.
+
+use std::fmt;
+
+use futures_util::future::BoxFuture;
+
+use super::job::Job;
+use super::{Effect, Error, ErrorKind, FromValue, Result, Value};
+use crate::command::{Command, Operation, Reply, Request, ScriptCommand};
+use crate::consensus::Receipt;
+use crate::node::{Consistency, Node};
+
+/// Turns a reply into what the caller gets.
+pub(super) type Reader<T> = Box<dyn FnOnce(Reply) -> Result<T> + Send>;
+
+/// A call of [`Db`](super::Db) that gives a `T`. It does nothing until you await it, put it into a
+/// [transaction](super::Db::transaction), or give it to a [`TickHandle`](super::TickHandle).
+///
+/// While the cluster has no leader, the node retries for `consensus.request_timeout` (10 s). Its retries never count twice.
+///
+/// # Cancel safety
+/// A write that is dropped may still take effect. A blocking pop that is dropped gives its element back.
+#[must_use = "a call does nothing until it is awaited"]
+pub struct Call<T> {
+    pub(super) node: Node,
+    pub(super) plan: Result<(Job, Reader<T>)>,
+}
+
+impl<T: FromValue> Call<T> {
+    pub(super) fn new(node: Node, operation: Result<Operation>, consistency: Consistency) -> Self {
+        let plan = operation.map(|operation| {
+            let (refused, executed) = effects(&operation.command);
+            let read: Reader<T> = Box::new(move |reply| {
+                let effect = if matches!(reply, Reply::Error(_)) { refused } else { executed };
+                Value::of(reply).and_then(T::from_value).map_err(|error| error.with(effect))
+            });
+            (Job { request: Request::One(operation), consistency }, read)
+        });
+        Self { node, plan }
+    }
+}
+
+impl<T: Send + 'static> Call<T> {
+    /// Takes the call apart, so that `node` can run it with others.
+    pub(super) fn plan_for(self, node: &Node) -> Result<(Job, Reader<T>)> {
+        if self.node.id() != node.id() {
+            let text =
+                format!("ERR a call of node {} was given to node {}", self.node.id(), node.id());
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        self.plan
+    }
+
+    /// Changes what the call gives.
+    pub fn map<U>(self, change: impl FnOnce(T) -> U + Send + 'static) -> Call<U> {
+        let plan = self.plan.map(|(job, read)| {
+            let read: Reader<U> = Box::new(|reply| read(reply).map(change));
+            (job, read)
+        });
+        Call { node: self.node, plan }
+    }
+
+    /// Runs a blocking pop, and gives a receipt with the element. Confirm the receipt when the work is done. If it is dropped, or the
+    /// process dies first, the element goes back. Other calls give no receipt.
+    ///
+    /// # Errors
+    /// As the call itself.
+    pub async fn with_receipt(self) -> Result<(T, Option<Receipt>)> {
+        let (job, read) = self.plan?;
+        let (reply, receipt) = job.run(&self.node).await?;
+        match read(reply) {
+            Ok(value) => Ok((value, receipt)),
+            Err(error) => {
+                // An element that went back would fail each later worker too.
+                receipt.into_iter().for_each(Receipt::confirm);
+                Err(error)
+            }
+        }
+    }
+}
+
+impl<T: Send + 'static> IntoFuture for Call<T> {
+    type Output = Result<T>;
+    type IntoFuture = BoxFuture<'static, Result<T>>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(async {
+            let (value, receipt) = self.with_receipt().await?;
+            receipt.into_iter().for_each(Receipt::confirm);
+            Ok(value)
+        })
+    }
+}
+
+impl<T> fmt::Debug for Call<T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("Call").field(&self.plan.as_ref().map(|(job, _)| &job.request)).finish()
+    }
+}
+
+/// What a command has changed if its reply is an error, and if it is not.
+fn effects(command: &Command) -> (Effect, Effect) {
+    if let Command::Script(ScriptCommand::Run(run)) = command {
+        // What a script wrote before its error stays.
+        let if_it_writes = |effect| if run.is_read_only { Effect::None } else { effect };
+        return (if_it_writes(Effect::Unknown), if_it_writes(Effect::Applied));
+    }
+    (Effect::None, if command.is_write() { Effect::Applied } else { Effect::None })
+}

@@ -1,0 +1,82 @@
+//! Typed calls on hashes.
+//!
+//! Owns their Rust form. Invariant: a missing key is an empty hash.
+
+use std::time::Duration;
+
+use super::millis;
+use crate::api::{Arg, Args, Call, Db, FromValue};
+
+/// # Hashes
+impl Db {
+    /// Gives the value of a field.
+    pub fn hget<T: FromValue>(&self, key: impl Arg, field: impl Arg) -> Call<Option<T>> {
+        self.call(("HGET", key, field))
+    }
+
+    /// Gives the values of several fields.
+    pub fn hmget<T: FromValue>(&self, key: impl Arg, fields: impl Args) -> Call<Vec<Option<T>>> {
+        self.call(("HMGET", key, fields))
+    }
+
+    /// Gives all fields and values, as a map or a `Vec` of pairs.
+    pub fn hgetall<C: FromValue>(&self, key: impl Arg) -> Call<C> {
+        self.call(("HGETALL", key))
+    }
+
+    /// Gives the names of all fields.
+    pub fn hkeys<T: FromValue>(&self, key: impl Arg) -> Call<Vec<T>> {
+        self.call(("HKEYS", key))
+    }
+
+    /// Gives the values of all fields.
+    pub fn hvals<T: FromValue>(&self, key: impl Arg) -> Call<Vec<T>> {
+        self.call(("HVALS", key))
+    }
+
+    /// Counts the fields.
+    pub fn hlen(&self, key: impl Arg) -> Call<u64> {
+        self.call(("HLEN", key))
+    }
+
+    /// Tells whether a field exists.
+    pub fn hexists(&self, key: impl Arg, field: impl Arg) -> Call<bool> {
+        self.call(("HEXISTS", key, field))
+    }
+
+    /// Sets a field. Tells whether it is new.
+    pub fn hset(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> Call<bool> {
+        self.call(("HSET", key, field, value))
+    }
+
+    /// Sets several fields, from pairs of field and value. Gives how many are new.
+    pub fn hset_all(&self, key: impl Arg, pairs: impl Args) -> Call<u64> {
+        self.call(("HSET", key, pairs))
+    }
+
+    /// Sets a field if it does not exist. Tells whether it was set.
+    pub fn hset_nx(&self, key: impl Arg, field: impl Arg, value: impl Arg) -> Call<bool> {
+        self.call(("HSETNX", key, field, value))
+    }
+
+    /// Sets a field that expires.
+    pub fn hset_ex(
+        &self,
+        key: impl Arg,
+        field: impl Arg,
+        value: impl Arg,
+        ttl: Duration,
+    ) -> Call<()> {
+        self.call(("HSETEX", key, "PX", millis(ttl), "FIELDS", 1, field, value))
+    }
+
+    /// Adds to the counter in a field. Gives the new value.
+    pub fn hincr_by(&self, key: impl Arg, field: impl Arg, amount: i64) -> Call<i64> {
+        self.call(("HINCRBY", key, field, amount))
+    }
+
+    /// Deletes fields. Gives how many there were.
+    pub fn hdel(&self, key: impl Arg, fields: impl Args) -> Call<u64> {
+        self.call(("HDEL", key, fields))
+    }
+}

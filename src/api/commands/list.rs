@@ -1,0 +1,76 @@
+//! Typed calls on lists.
+//!
+//! Owns their Rust form. Invariant: a timeout of zero does not wait for ever, as it would in Redis.
+
+use std::time::Duration;
+
+use super::wait_seconds;
+use crate::api::{Arg, Args, Call, Db, FromValue};
+
+/// # Lists
+impl Db {
+    /// Adds elements at the head. Gives the new length.
+    pub fn lpush(&self, key: impl Arg, elements: impl Args) -> Call<u64> {
+        self.call(("LPUSH", key, elements))
+    }
+
+    /// Adds elements at the tail. Gives the new length.
+    pub fn rpush(&self, key: impl Arg, elements: impl Args) -> Call<u64> {
+        self.call(("RPUSH", key, elements))
+    }
+
+    /// Takes the first element.
+    pub fn lpop<T: FromValue>(&self, key: impl Arg) -> Call<Option<T>> {
+        self.call(("LPOP", key))
+    }
+
+    /// Takes the last element.
+    pub fn rpop<T: FromValue>(&self, key: impl Arg) -> Call<Option<T>> {
+        self.call(("RPOP", key))
+    }
+
+    /// Takes the first element, or waits up to `timeout` for one. `Duration::MAX` waits for ever. See also [`Call::with_receipt`].
+    pub fn blpop<T: FromValue>(&self, key: impl Arg, timeout: Duration) -> Call<Option<T>> {
+        self.pop_waiting("BLPOP", key, timeout)
+    }
+
+    /// Takes the last element, and waits as [`Db::blpop`] does.
+    pub fn brpop<T: FromValue>(&self, key: impl Arg, timeout: Duration) -> Call<Option<T>> {
+        self.pop_waiting("BRPOP", key, timeout)
+    }
+
+    /// Gives the elements from `first` to `last`, both included. -1 is the tail.
+    pub fn lrange<T: FromValue>(&self, key: impl Arg, first: i64, last: i64) -> Call<Vec<T>> {
+        self.call(("LRANGE", key, first, last))
+    }
+
+    /// Gives the element at an index. -1 is the tail.
+    pub fn lindex<T: FromValue>(&self, key: impl Arg, index: i64) -> Call<Option<T>> {
+        self.call(("LINDEX", key, index))
+    }
+
+    /// Counts the elements.
+    pub fn llen(&self, key: impl Arg) -> Call<u64> {
+        self.call(("LLEN", key))
+    }
+
+    /// Removes up to `count` equal elements: from the tail if it is negative, and all if it is 0. Gives how many it removed.
+    pub fn lrem(&self, key: impl Arg, count: i64, element: impl Arg) -> Call<u64> {
+        self.call(("LREM", key, count, element))
+    }
+
+    /// Keeps only the elements from `first` to `last`.
+    pub fn ltrim(&self, key: impl Arg, first: i64, last: i64) -> Call<()> {
+        self.call(("LTRIM", key, first, last))
+    }
+
+    fn pop_waiting<T: FromValue>(
+        &self,
+        name: &str,
+        key: impl Arg,
+        timeout: Duration,
+    ) -> Call<Option<T>> {
+        let call = self.call::<Option<((), T)>>((name, key, wait_seconds(timeout)));
+        call.map(|popped| popped.map(|(_key, element)| element))
+    }
+}

@@ -1,0 +1,146 @@
+//! The handle through which a program uses the shared state.
+//!
+//! Owns the choices that hold for all calls of a handle, and the checks of a call's words. `commands` has one method for each common
+//! command. Invariant: a call has the limits that it would have at the Redis port.
+
+use bytes::Bytes;
+
+use super::argument::words_of;
+use super::{Arg, Args, Call, Error, ErrorKind, FromValue, Result};
+use crate::command::entry::{Binding, DATABASES};
+use crate::command::reply::Message;
+use crate::command::settings::Setting;
+use crate::command::{self, Command, Operation, PublishCommand, table};
+use crate::node::{Consistency, Node};
+use crate::pubsub::{Draft, Kind};
+
+/// The shared state and messages of a cluster, with Redis' commands as typed calls. Cheap to clone.
+///
+/// Each method gives a [`Call`]. Reads are linearizable. [`Db::call`] sends any command that has no method.
+///
+/// ```no_run
+/// # async fn example(node: quorate::Node) -> quorate::Result<()> {
+/// let db = node.db();
+/// db.zincr_by("wins", "ann", 1.0).await?;
+/// let best: Vec<(String, u32)> = db.zrevrange_with_scores("wins", 0, 9).await?;
+/// let motto: Option<String> = db.hget("player:ann", "motto").await?;
+/// let both: Vec<String> = db.call(("SINTER", "friends:ann", "online")).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct Db {
+    pub(super) node: Node,
+    pub(super) database: u8,
+    pub(super) consistency: Consistency,
+    binding: Binding,
+}
+
+impl Node {
+    /// Gives the typed calls on the shared state.
+    #[must_use]
+    pub fn db(&self) -> Db {
+        let (consistency, binding) = (Consistency::Linearizable, Binding::None);
+        Db { node: self.clone(), database: 0, consistency, binding }
+    }
+}
+
+impl Db {
+    /// Gives the node.
+    #[must_use]
+    pub const fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Gives a handle whose writes end with this process. When it leaves or dies, its keys, fields and members are removed on all nodes,
+    /// and counters are lowered by what it added. Lists, entries of streams and float increments are not bound.
+    #[must_use]
+    pub fn bound(&self) -> Self {
+        Self { binding: Binding::Node, ..self.clone() }
+    }
+
+    /// Gives a handle whose reads use this node's copy of the state. They need no leader, and may miss the latest writes of other nodes.
+    #[must_use]
+    pub fn local(&self) -> Self {
+        Self { consistency: Consistency::Local, ..self.clone() }
+    }
+
+    /// Gives a handle for one of the databases 0 to 15. With another number, its calls fail.
+    #[must_use]
+    pub fn select(&self, database: u8) -> Self {
+        Self { database, ..self.clone() }
+    }
+
+    /// Sends any command on keys, given as its words: `db.call(("ZRANGE", "wins", 0, 9, "REV"))`. A blocking command waits.
+    pub fn call<T: FromValue>(&self, words: impl Args) -> Call<T> {
+        self.prepare(words_of(&words).and_then(|words| self.parse(&words)))
+    }
+
+    /// Runs a Lua script as one step. It finds `keys` in `KEYS` and `arguments` in `ARGV`. What it wrote before an error stays.
+    pub fn eval<T: FromValue>(
+        &self,
+        script: &str,
+        keys: impl Args,
+        arguments: impl Args,
+    ) -> Call<T> {
+        match words_of(&keys) {
+            Ok(keys) => self.call(("EVAL", script, keys.len(), keys, arguments)),
+            Err(error) => self.prepare(Err(error)),
+        }
+    }
+
+    /// Publishes a message, behind all that this node has published before. It does not wait for other nodes; [`Node::publish`] counts
+    /// the receivers. In a transaction, the message is sent only if the transaction takes effect.
+    pub fn publish(&self, channel: impl Arg, payload: impl Arg) -> Call<()> {
+        let command = || {
+            let (channel, payload) = (channel.to_bytes()?, payload.to_bytes()?);
+            let draft = Draft { kind: Kind::Channel, channel, payload };
+            self.node.pubsub().check(&draft)?;
+            let Draft { channel, payload, .. } = draft;
+            let message = Message { is_sharded: false, channel, payload };
+            Ok(Command::Publish(PublishCommand::Send(message)))
+        };
+        self.prepare(command())
+    }
+
+    fn prepare<T: FromValue>(&self, command: Result<Command>) -> Call<T> {
+        Call::new(self.node.clone(), command.and_then(|it| self.operation(it)), self.consistency)
+    }
+
+    fn operation(&self, command: Command) -> Result<Operation> {
+        self.check_database()?;
+        // The node applies `[[bind]]` to all other commands by itself.
+        let is_matched = command.is_blocking() && self.node.patterns().to(&command).is_some();
+        let binding = if is_matched { Binding::Node } else { self.binding };
+        Ok(Operation { database: self.database, binding, command })
+    }
+
+    pub(super) fn check_database(&self) -> Result<()> {
+        if self.database < DATABASES {
+            return Ok(());
+        }
+        let text = format!("ERR database {} is not 0 to {}", self.database, DATABASES - 1);
+        Err(Error::new(ErrorKind::Invalid, text))
+    }
+
+    fn parse(&self, words: &[Bytes]) -> Result<Command> {
+        let spec = table::resolve(words)?;
+        if spec.parse.is_none() {
+            let text = format!(
+                "ERR '{}' is no command on keys; use the methods of Db and Node for messages and transactions",
+                spec.name
+            );
+            return Err(Error::new(ErrorKind::Invalid, text));
+        }
+        let settings = self.node.settings();
+        let limit = settings.count(Setting::ValueMax);
+        if let Some(size) = words.iter().map(Bytes::len).find(|size| *size > limit) {
+            let text = format!(
+                "ERR argument of {size} bytes exceeds the limit of {limit} bytes; raise cluster.value_max to allow it"
+            );
+            return Err(command::Error::Text(text.into()).into());
+        }
+        Command::check_keys(words, settings.count(Setting::KeyMax))?;
+        Ok(Command::parse(words)?)
+    }
+}

@@ -1,0 +1,201 @@
+//! The one error of the typed API.
+//!
+//! Owns the kinds, and what the errors of lower modules mean to a caller. Those modules own the texts. Invariant: the effect is
+//! [`Effect::None`] only where it is certain.
+
+use std::fmt::Display;
+
+use crate::node::{self, ClaimError, StartError};
+use crate::pubsub::{self, RequestError};
+use crate::{command, rendezvous, tunnel};
+
+/// A result with quorate's [`Error`].
+pub type Result<T, E = Error> = std::result::Result<T, E>;
+
+/// Why a call failed, and whether it had an effect. `?` also converts the errors of claims, requests and byte streams.
+///
+/// ```no_run
+/// # async fn example(db: quorate::Db) {
+/// match db.incr_by("gold", 50).await {
+///     Ok(gold) => println!("{gold} gold"),
+///     Err(error) if error.effect_is_none() => println!("not paid: {error}"),
+///     Err(error) => println!("check the account before you pay again: {error}"),
+/// }
+/// # }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{text}")]
+pub struct Error {
+    kind: ErrorKind,
+    effect: Effect,
+    text: String,
+}
+
+/// What went wrong, by what the caller can do about it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// A setting, a file or a port cannot be used. Change it.
+    Config,
+    /// An argument is wrong or exceeds a limit. Change the call.
+    Invalid,
+    /// The cluster refused the call, as with `WRONGTYPE` or `OOM`. See [`Error::code`].
+    Refused,
+    /// A value does not fit the Rust type that was asked for.
+    Conversion,
+    /// No answer came in time, or a queue is full. A later try can succeed. Look at [`Error::effect`] first.
+    Unavailable,
+    /// This node has left or stopped.
+    Stopped,
+    /// The claim does not own its name any more. Stop working on it.
+    ClaimLost,
+    /// A subscription has missed messages.
+    MessagesLost,
+}
+
+/// What a failed call has changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum Effect {
+    /// Nothing, for certain. It is safe to call again.
+    None,
+    /// It may have taken effect: no outcome came in time, or a script failed after it may have written.
+    Unknown,
+    /// It was executed. Its reply did not fit the type, or one command of a transaction was refused while the others took effect.
+    Applied,
+}
+
+impl Error {
+    pub(super) fn new(kind: ErrorKind, text: impl Display) -> Self {
+        Self { kind, effect: Effect::None, text: text.to_string() }
+    }
+
+    pub(super) const fn with(mut self, effect: Effect) -> Self {
+        self.effect = effect;
+        self
+    }
+
+    fn of_start(is_configuration: bool, text: impl Display) -> Self {
+        Self::new(if is_configuration { ErrorKind::Config } else { ErrorKind::Unavailable }, text)
+    }
+
+    /// Makes an error of the kind [`ErrorKind::Conversion`], for your own [`FromValue`](super::FromValue) or [`Arg`](super::Arg).
+    pub fn conversion(text: impl Display) -> Self {
+        Self::new(ErrorKind::Conversion, text)
+    }
+
+    /// Tells what went wrong.
+    #[must_use]
+    pub const fn kind(&self) -> ErrorKind {
+        self.kind
+    }
+
+    /// Tells what the call has changed.
+    #[must_use]
+    pub const fn effect(&self) -> Effect {
+        self.effect
+    }
+
+    /// Tells whether the call surely changed nothing.
+    #[must_use]
+    pub const fn effect_is_none(&self) -> bool {
+        matches!(self.effect, Effect::None)
+    }
+
+    /// Gives the code word with which the text begins, such as `WRONGTYPE`, if it has one.
+    #[must_use]
+    pub fn code(&self) -> Option<&str> {
+        let word = self.text.split(' ').next()?;
+        (!word.is_empty() && word.bytes().all(|byte| byte.is_ascii_uppercase())).then_some(word)
+    }
+}
+
+impl From<command::Error> for Error {
+    fn from(error: command::Error) -> Self {
+        Self::new(ErrorKind::Invalid, error)
+    }
+}
+
+impl From<node::Error> for Error {
+    fn from(error: node::Error) -> Self {
+        use node::Error::{ClusterDown, Stopped, TooLarge, TryAgain, Unknown};
+        match error {
+            TryAgain | ClusterDown { .. } => Self::new(ErrorKind::Unavailable, error),
+            Unknown => Self::new(ErrorKind::Unavailable, error).with(Effect::Unknown),
+            TooLarge { .. } => Self::new(ErrorKind::Invalid, error),
+            Stopped => Self::new(ErrorKind::Stopped, error),
+        }
+    }
+}
+
+impl From<ClaimError> for Error {
+    fn from(error: ClaimError) -> Self {
+        match error {
+            ClaimError::Lost { .. } => Self::new(ErrorKind::ClaimLost, error),
+            ClaimError::Refused(error) => Self::new(ErrorKind::Refused, error),
+            ClaimError::Unanswered(error) => error.into(),
+        }
+    }
+}
+
+impl From<pubsub::Error> for Error {
+    fn from(error: pubsub::Error) -> Self {
+        use pubsub::Error as E;
+        let kind = match error {
+            E::Overflow { .. } => ErrorKind::MessagesLost,
+            E::Closed => ErrorKind::Stopped,
+            E::MessageTooLarge { .. } | E::DatagramTooLarge { .. } | E::NameTooLong { .. } => {
+                ErrorKind::Invalid
+            }
+            E::SubscriberFull { .. } | E::TableFull { .. } => ErrorKind::Refused,
+            E::NotAttached { .. } => ErrorKind::Unavailable,
+        };
+        Self::new(kind, error)
+    }
+}
+
+impl From<RequestError> for Error {
+    fn from(error: RequestError) -> Self {
+        use RequestError as E;
+        let kind = match error {
+            E::NoResponders
+            | E::Gone { .. }
+            | E::Timeout { .. }
+            | E::Busy { .. }
+            | E::TooMany { .. }
+            | E::LinkFull { .. } => ErrorKind::Unavailable,
+            E::Declined | E::ReplyTooLarge { .. } => ErrorKind::Refused,
+            E::TooLarge { .. } | E::NameTooLong { .. } => ErrorKind::Invalid,
+            E::Closed { .. } => ErrorKind::Stopped,
+        };
+        let effect = if error.effect_is_none() { Effect::None } else { Effect::Unknown };
+        Self::new(kind, error).with(effect)
+    }
+}
+
+impl From<tunnel::Error> for Error {
+    fn from(error: tunnel::Error) -> Self {
+        match error {
+            tunnel::Error::Refused(text) => Self::new(ErrorKind::Refused, text),
+            tunnel::Error::Unreachable(text) => Self::new(ErrorKind::Unavailable, text),
+        }
+    }
+}
+
+impl From<node::config::Error> for Error {
+    fn from(error: node::config::Error) -> Self {
+        Self::new(ErrorKind::Config, error)
+    }
+}
+
+impl From<StartError> for Error {
+    fn from(error: StartError) -> Self {
+        Self::of_start(error.is_configuration(), error)
+    }
+}
+
+impl From<rendezvous::Error> for Error {
+    fn from(error: rendezvous::Error) -> Self {
+        Self::of_start(error.is_configuration(), error)
+    }
+}

@@ -1,0 +1,130 @@
+//! How a parsed call reaches the node: through the log, as a read, as a wait, or as a message.
+//!
+//! Owns that choice. Knows no Rust type of a reply, so it is compiled once. Invariant: nothing is asked before the node is ready, and
+//! nothing is sent twice.
+
+use std::future::pending;
+
+use futures_util::FutureExt;
+use tokio::time::{sleep, timeout};
+
+use super::{Effect, Error, ErrorKind, Result};
+use crate::command::reply::Message;
+use crate::command::{Command, Operation, PublishCommand, Reply, Request};
+use crate::consensus::Receipt;
+use crate::node::{self, Consistency, Interrupt, Node};
+use crate::pubsub::Kind;
+
+/// One command or transaction that is ready to be sent.
+#[derive(Debug)]
+pub(super) struct Job {
+    pub(super) request: Request,
+    /// Counts only if the request does not write.
+    pub(super) consistency: Consistency,
+}
+
+impl Job {
+    pub(super) const fn is_blocking(&self) -> bool {
+        matches!(&self.request, Request::One(operation) if operation.command.is_blocking())
+    }
+
+    fn is_local(&self) -> bool {
+        self.consistency == Consistency::Local && !self.request.is_write()
+    }
+
+    /// Tells whether [`execute`] takes it, together with others.
+    pub(super) fn can_be_batched(&self, node: &Node) -> bool {
+        let publishes_directly = match &self.request {
+            Request::One(operation) => message_of(operation).is_some(),
+            Request::Transaction { operations, .. } => {
+                operations.iter().any(|it| message_of(it).is_some()) && !node.logs_messages()
+            }
+        };
+        !(publishes_directly || self.is_blocking() || self.is_local())
+    }
+
+    /// Gives the reply, and the receipt for what a blocking pop has taken.
+    pub(super) async fn run(self, node: &Node) -> Result<(Reply, Option<Receipt>)> {
+        ready(node).await?;
+        if self.can_be_batched(node) {
+            return Ok((execute_one(node, self.request).await?, None));
+        }
+        if self.is_local() && !self.is_blocking() {
+            let mut replies = node.read(&[self.request], Consistency::Local).await?;
+            return Ok((replies.pop().ok_or(node::Error::Stopped)?, None));
+        }
+        match self.request {
+            Request::One(operation) => match message_of(&operation) {
+                Some(message) => publish(node, message).map(|()| (Reply::Ok, None)),
+                None => wait(node, operation).await,
+            },
+            Request::Transaction { watched, operations } => {
+                // Below feature level 3 the log takes no messages, so they follow the writes.
+                let places = operations.iter().map(|it| message_of(it).cloned()).enumerate();
+                let messages: Vec<_> = places.filter_map(|(at, it)| Some((at, it?))).collect();
+                let operations = operations.into_iter().filter(|it| message_of(it).is_none());
+                let request = Request::Transaction { watched, operations: operations.collect() };
+                let mut reply = execute_one(node, request).await?;
+                if let Reply::Array(replies) = &mut reply {
+                    for (place, message) in messages {
+                        publish(node, &message).map_err(|error| error.with(Effect::Applied))?;
+                        replies.insert(place.min(replies.len()), Reply::Ok);
+                    }
+                }
+                Ok((reply, None))
+            }
+        }
+    }
+}
+
+/// Waits until the node is ready, but no longer than for a request.
+pub(super) async fn ready(node: &Node) -> Result<()> {
+    if node.ready().now_or_never().is_some() {
+        return Ok(());
+    }
+    let time = node.config().consensus.request_timeout;
+    timeout(time, node.ready()).await.map_err(|_| {
+        let text =
+            format!("TRYAGAIN this node is not ready after {time:?}; the call had no effect");
+        Error::new(ErrorKind::Unavailable, text)
+    })
+}
+
+/// Executes requests in their order, and answers each.
+pub(super) async fn execute(node: &Node, requests: Vec<Request>) -> Vec<Result<Reply>> {
+    let writes: Vec<bool> = requests.iter().map(Request::is_write).collect();
+    let replies = node.execute(requests).await.into_iter().zip(writes);
+    replies.map(|(reply, is_write)| reply.map_err(|error| unanswered(error, is_write))).collect()
+}
+
+async fn execute_one(node: &Node, request: Request) -> Result<Reply> {
+    execute(node, vec![request]).await.pop().ok_or(node::Error::Stopped)?
+}
+
+async fn wait(node: &Node, operation: Operation) -> Result<(Reply, Option<Receipt>)> {
+    let (time, is_write) = (operation.command.timeout(), operation.command.is_write());
+    let interrupt = async move {
+        match time {
+            Some(time) => sleep(time).await,
+            None => pending().await,
+        }
+        Interrupt::Timeout
+    };
+    node.wait_unconfirmed(operation, interrupt).await.map_err(|error| unanswered(error, is_write))
+}
+
+fn publish(node: &Node, message: &Message) -> Result<()> {
+    let payload = message.payload.clone();
+    let _count = node.pubsub().publish(Kind::Channel, &message.channel, payload, false)?;
+    Ok(())
+}
+
+const fn message_of(operation: &Operation) -> Option<&Message> {
+    let Command::Publish(PublishCommand::Send(message)) = &operation.command else { return None };
+    Some(message)
+}
+
+/// A read has no effect, even when it shared a log entry whose outcome is unknown.
+fn unanswered(error: node::Error, is_write: bool) -> Error {
+    if error == node::Error::Unknown && !is_write { node::Error::TryAgain } else { error }.into()
+}

@@ -1,0 +1,33 @@
+//! The typed API for programs that embed a node. The root of the crate exports it.
+//!
+//! Owns the builder, typed calls and their one error. Does not know what a command does: a call is parsed from Redis' words, as at the
+//! Redis port. Invariant: a refused command is an `Err`, and each error says whether the call had an effect.
+//!
+//! ```text
+//! Db ─► Args ─► Call ─► Job ─► Node ─► Reply ─► Value ─► FromValue
+//! ```
+
+mod argument;
+mod builder;
+mod call;
+mod commands;
+mod db;
+mod error;
+mod job;
+mod subscription;
+#[cfg(test)]
+mod tests;
+mod tick;
+mod transaction;
+mod value;
+
+pub use self::argument::{Arg, Args};
+pub use self::builder::Builder;
+pub use self::call::Call;
+pub use self::commands::Ttl;
+pub use self::db::Db;
+pub use self::error::{Effect, Error, ErrorKind, Result};
+pub use self::subscription::{Message, Subscription};
+pub use self::tick::{Pending, TickHandle};
+pub use self::transaction::{Calls, Watch};
+pub use self::value::{FromValue, Json, Value};

@@ -1,0 +1,95 @@
+//! Nodes that the builder starts, on real sockets.
+//!
+//! Owns the ways to find a cluster, the ports, and the mistakes. Invariant: each test has its own folder, and binds port 0.
+
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
+use tokio::time::{sleep, timeout};
+
+use super::PATIENCE;
+use crate::api::{ErrorKind, Result};
+use crate::node::{Config, Node};
+
+/// Gives the first bytes of the answer.
+async fn ask(address: Option<SocketAddr>, request: &str) -> String {
+    let mut stream = TcpStream::connect(address.unwrap()).await.unwrap();
+    stream.write_all(request.as_bytes()).await.unwrap();
+    let mut answer = Vec::with_capacity(1024);
+    timeout(PATIENCE, stream.read_buf(&mut answer)).await.unwrap().unwrap();
+    String::from_utf8_lossy(&answer).into_owned()
+}
+
+#[tokio::test]
+async fn nodes_of_a_machine_meet_by_the_name_of_their_cluster() -> Result<()> {
+    let folder = tempfile::tempdir().unwrap();
+    let start = |name| Node::builder().cluster(name).folder(folder.path()).start();
+    let nodes = [start("one").await?, start("one").await?, start("other").await?];
+    for (node, visits) in nodes.iter().zip([1, 2, 1]) {
+        assert_eq!(node.db().incr("visits").await?, visits);
+    }
+    for node in nodes {
+        node.leave().await;
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn node_with_a_url_joins_a_configured_cluster() -> Result<()> {
+    let (folder, secret) = (tempfile::tempdir().unwrap(), "5e".repeat(32));
+    let mut config = Config::default();
+    config.cluster.secret_file = Some(folder.path().join("secret"));
+    config.node.lock_dir = Some(folder.path().to_owned());
+    std::fs::write(folder.path().join("secret"), &secret).unwrap();
+    let first = Node::builder().cluster("game").config(config).start().await?;
+    first.db().set("greeting", "hello").await?;
+
+    let url = format!("quorate://{secret}@{}/game?join_only=true", first.address());
+    let second = Node::builder().url(&url).folder(folder.path()).start();
+    let second = timeout(PATIENCE, second).await.unwrap()?;
+    assert_eq!(second.db().get::<String>("greeting").await?.unwrap(), "hello");
+    second.leave().await;
+    first.leave().await;
+    Ok(())
+}
+
+#[tokio::test]
+async fn ports_live_as_long_as_the_node() -> Result<()> {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&file, "[http]\nlisten = \"127.0.0.1:0\"").unwrap();
+    for builder in [Node::builder().http("localhost:0"), Node::builder().config_file(&file)] {
+        let node = builder.alone().redis("127.0.0.1:0").start().await?;
+        let (http, redis) = (node.http_address(), node.redis_address());
+        node.db().set("n", 41).await?;
+        assert_eq!(ask(redis, "INCR n\r\n").await, ":42\r\n");
+        assert!(ask(http, "GET /readyz HTTP/1.0\r\n\r\n").await.contains(" 200 OK"));
+        node.leave().await;
+        let closed = async {
+            while [http, redis].iter().any(|it| std::net::TcpListener::bind(it.unwrap()).is_err()) {
+                sleep(Duration::from_millis(10)).await;
+            }
+        };
+        timeout(PATIENCE, closed).await.unwrap();
+    }
+    Ok(())
+}
+
+#[tokio::test]
+async fn mistake_is_named_by_the_start() {
+    let alone = || Node::builder().alone();
+    let url = format!("quorate://{}@127.0.0.1", "5e".repeat(32));
+    for (builder, named) in [
+        (alone().cluster("My Game"), "name of a cluster"),
+        (alone().url("redis://localhost"), "does not begin with quorate://"),
+        (alone().url(&url), "alone takes no url"),
+        (alone().keep_state(Duration::ZERO), "keep_state"),
+        (alone().http("7380"), "http: "),
+        (alone().redis("0.0.0.0:0"), "password"),
+        (alone().config_file("no/such/file"), "no/such/file: "),
+    ] {
+        let error = builder.start().await.unwrap_err();
+        assert!(error.kind() == ErrorKind::Config && error.to_string().contains(named), "{error}");
+    }
+}

@@ -1,0 +1,261 @@
+//! A node for a game loop that is not async.
+//!
+//! Owns the queue between the loop and the node, and the runtime if the program has none. Invariant: calls take effect in the order in
+//! which they were sent, and sending never waits.
+
+use std::sync::Arc;
+
+use tokio::runtime::{Handle, Runtime};
+use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
+use tokio::task::JoinHandle;
+use tokio::time::timeout;
+
+use super::job::{self, Job};
+use super::{Call, Db, Effect, Error, ErrorKind, Result};
+use crate::codec;
+use crate::command::Reply;
+use crate::consensus::Receipt;
+use crate::node::Node;
+
+/// How many bytes of calls may wait for their replies.
+const QUEUE_MAX: usize = 64 * 1024 * 1024;
+/// What a call counts beside its words.
+const CALL_BYTES: usize = 512;
+/// How many calls go to the node together.
+const BATCH_MAX: usize = 4096;
+
+/// Lets a loop that is not async use a node. The loop sends calls, and picks up their results in a later tick.
+///
+/// [`Builder::start_blocking`](super::Builder::start_blocking) gives a handle that owns its node and its threads. Dropping that handle
+/// finishes the queued calls and leaves the cluster. A program that has a node already uses [`TickHandle::new`].
+///
+/// ```no_run
+/// # fn main() -> quorate::Result<()> {
+/// let cluster = quorate::Node::builder().cluster("my-game").start_blocking()?;
+/// let db = cluster.db();
+/// let mut chat = cluster.wait(db.subscribe::<String>("chat"))?;
+/// let mut visits = cluster.send(db.incr("visits"));
+/// loop {
+///     if let Some(visits) = visits.try_take() {
+///         println!("visit {}", visits?);
+///     }
+///     while let Some(message) = chat.try_receive() {
+///         println!("{message:?}");
+///     }
+///     // Simulate, and wait for the next tick.
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+pub struct TickHandle {
+    node: Node,
+    runtime: Handle,
+    space: Arc<Semaphore>,
+    queue: mpsc::Sender<Queued>,
+    /// Declared after `queue`, so that it is dropped when the queue is closed.
+    _owner: Option<Owner>,
+}
+
+/// The runtime of a handle that owns its node.
+#[derive(Debug)]
+struct Owner(Option<(Runtime, Node, JoinHandle<()>)>);
+
+/// The result of a call that is under way. Dropping it does not cancel the call; an error is then logged as a warning.
+#[derive(Debug)]
+pub struct Pending<T>(Option<oneshot::Receiver<Result<T>>>);
+
+struct Queued {
+    job: Job,
+    answer: Box<dyn FnOnce(Result<Reply>) + Send>,
+    space: OwnedSemaphorePermit,
+}
+
+impl TickHandle {
+    /// Makes a handle for a node that runs on `runtime`. Dropping it does not end the node.
+    #[must_use]
+    pub fn new(node: Node, runtime: Handle) -> Self {
+        Self::open(node, runtime).0
+    }
+
+    pub(super) fn owning(node: Node, runtime: Runtime) -> Self {
+        let (handle, worker) = Self::open(node.clone(), runtime.handle().clone());
+        Self { _owner: Some(Owner(Some((runtime, node, worker)))), ..handle }
+    }
+
+    fn open(node: Node, runtime: Handle) -> (Self, JoinHandle<()>) {
+        let (queue, queued) = mpsc::channel(QUEUE_MAX / CALL_BYTES);
+        let worker = runtime.spawn(work(node.clone(), queued));
+        let space = Arc::new(Semaphore::new(QUEUE_MAX));
+        (Self { node, runtime, space, queue, _owner: None }, worker)
+    }
+
+    /// Gives the node.
+    #[must_use]
+    pub const fn node(&self) -> &Node {
+        &self.node
+    }
+
+    /// Gives the calls for [`TickHandle::send`].
+    #[must_use]
+    pub fn db(&self) -> Db {
+        self.node.db()
+    }
+
+    /// Sends a call, and returns at once. Calls take effect in the order in which they were sent. A blocking call does not hold up
+    /// later ones. When 64 MiB of calls wait, further ones fail with [`ErrorKind::Unavailable`].
+    pub fn send<T: Send + 'static>(&self, call: Call<T>) -> Pending<T> {
+        let (done, result) = oneshot::channel();
+        match call.plan_for(&self.node).and_then(|plan| Ok((self.reserve(&plan.0)?, plan))) {
+            Ok((space, (job, read))) => {
+                let answer = Box::new(|reply: Result<Reply>| deliver(done, reply.and_then(read)));
+                // It fails only when the runtime has ended, which `Pending` reports.
+                let _ended = self.queue.try_send(Queued { job, answer, space });
+            }
+            Err(error) => deliver(done, Err(error)),
+        }
+        Pending(Some(result))
+    }
+
+    /// Runs other async work, such as a claim or a request, and returns at once. It has no order with calls.
+    pub fn spawn<T: Send + 'static>(
+        &self,
+        work: impl Future<Output = Result<T>> + Send + 'static,
+    ) -> Pending<T> {
+        let (done, result) = oneshot::channel();
+        self.runtime.spawn(async { deliver(done, work.await) });
+        Pending(Some(result))
+    }
+
+    /// Blocks the thread until a call or other async work is done. It does not wait for calls that were sent before.
+    ///
+    /// # Panics
+    /// When async code calls it.
+    pub fn wait<F: IntoFuture>(&self, work: F) -> F::Output {
+        self.runtime.block_on(work.into_future())
+    }
+
+    fn reserve(&self, job: &Job) -> Result<OwnedSemaphorePermit> {
+        let size = codec::size_of(&job.request).saturating_add(CALL_BYTES);
+        let permits = u32::try_from(size).unwrap_or(u32::MAX);
+        Arc::clone(&self.space).try_acquire_many_owned(permits).map_err(|_| {
+            let waiting = QUEUE_MAX - self.space.available_permits();
+            let text = format!(
+                "TRYAGAIN {waiting} bytes of calls wait, this one has {size}, and the limit is {QUEUE_MAX}; it had no effect"
+            );
+            Error::new(ErrorKind::Unavailable, text)
+        })
+    }
+}
+
+impl Drop for Owner {
+    fn drop(&mut self) {
+        let Some((runtime, node, worker)) = self.0.take() else { return };
+        let leave = move || {
+            runtime.block_on(async {
+                if timeout(node.config().consensus.request_timeout, worker).await.is_err() {
+                    tracing::warn!("leaving the cluster while calls still wait for their replies");
+                }
+                node.leave().await;
+            });
+        };
+        // On a thread of its own, because async code must neither block on a runtime nor drop one.
+        std::thread::scope(|scope| drop(scope.spawn(leave)));
+    }
+}
+
+impl<T> Pending<T> {
+    /// Gives the result once it is there, and only once. It never waits.
+    pub fn try_take(&mut self) -> Option<Result<T>> {
+        let result = match self.0.as_mut()?.try_recv() {
+            Ok(result) => result,
+            Err(TryRecvError::Empty) => return None,
+            Err(TryRecvError::Closed) => Err(abandoned()),
+        };
+        self.0 = None;
+        Some(result)
+    }
+
+    /// Blocks the thread until the result is there.
+    ///
+    /// # Errors
+    /// When the call failed, or [`Pending::try_take`] has given its result already.
+    ///
+    /// # Panics
+    /// When async code calls it.
+    pub fn wait(mut self) -> Result<T> {
+        let taken = || Error::new(ErrorKind::Invalid, "the result was taken already");
+        let result = self.0.take().ok_or_else(|| taken().with(Effect::Unknown))?;
+        result.blocking_recv().unwrap_or_else(|_| Err(abandoned()))
+    }
+}
+
+impl<T> Drop for Pending<T> {
+    fn drop(&mut self) {
+        let Some(mut result) = self.0.take() else { return };
+        result.close();
+        if let Ok(Err(error)) = result.try_recv() {
+            warn_unread(&error);
+        }
+    }
+}
+
+fn abandoned() -> Error {
+    let text = "UNKNOWN the task of this call has ended; the call may have had its effect";
+    Error::new(ErrorKind::Stopped, text).with(Effect::Unknown)
+}
+
+fn deliver<T>(done: oneshot::Sender<Result<T>>, result: Result<T>) {
+    if let Err(Err(error)) = done.send(result) {
+        warn_unread(&error);
+    }
+}
+
+fn warn_unread(error: &Error) {
+    tracing::warn!(%error, "a call failed, and the program did not read its result");
+}
+
+/// Sends the queued calls in their order, until the handle is dropped and the queue is empty.
+async fn work(node: Node, mut queue: mpsc::Receiver<Queued>) {
+    let mut taken = Vec::new();
+    while queue.recv_many(&mut taken, BATCH_MAX).await > 0 {
+        if let Err(error) = job::ready(&node).await {
+            taken.drain(..).for_each(|queued| (queued.answer)(Err(error.clone())));
+        }
+        let mut batch = Vec::new();
+        for queued in taken.drain(..) {
+            if queued.job.can_be_batched(&node) {
+                batch.push(queued);
+                continue;
+            }
+            run_together(&node, std::mem::take(&mut batch)).await;
+            if queued.job.is_blocking() {
+                tokio::spawn(run_alone(node.clone(), queued));
+            } else {
+                run_alone(node.clone(), queued).await;
+            }
+        }
+        run_together(&node, batch).await;
+    }
+}
+
+async fn run_together(node: &Node, batch: Vec<Queued>) {
+    if batch.is_empty() {
+        return;
+    }
+    let parts = batch.into_iter().map(|it| (it.job.request, (it.answer, it.space)));
+    let (requests, answers): (Vec<_>, Vec<_>) = parts.unzip();
+    for (reply, (answer, space)) in job::execute(node, requests).await.into_iter().zip(answers) {
+        drop(space);
+        answer(reply);
+    }
+}
+
+async fn run_alone(node: Node, Queued { job, answer, space }: Queued) {
+    let outcome = job.run(&node).await;
+    drop(space);
+    answer(outcome.map(|(reply, receipt)| {
+        receipt.into_iter().for_each(Receipt::confirm);
+        reply
+    }));
+}

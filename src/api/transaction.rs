@@ -1,0 +1,162 @@
+//! Several calls as one step, with or without watched keys.
+//!
+//! Owns how calls are joined, and how the reply is split among them. Invariant: if one call cannot be parsed, none is sent.
+
+use std::vec;
+
+use super::argument::words_of;
+use super::call::Reader;
+use super::job::{Job, ready};
+use super::{Args, Call, Db, Effect, Error, ErrorKind, Result, Value};
+use crate::command::{Command, Operation, Reply, Request, Watched};
+use crate::node::Node;
+
+/// Takes as many replies as its calls had.
+type Splitter<T> = Box<dyn FnOnce(&mut vec::IntoIter<Reply>) -> Result<T> + Send>;
+
+/// The calls of a transaction: one [`Call`], or a tuple or a `Vec` of them. The results have the same shape.
+pub trait Calls {
+    /// What the calls give.
+    type Output: Send + 'static;
+
+    /// Appends the operations, which are for `node`.
+    #[doc(hidden)]
+    fn join(self, node: &Node, operations: &mut Vec<Operation>) -> Result<Splitter<Self::Output>>;
+}
+
+/// Keys that must stay unchanged for a transaction to take effect. [`Db::watch`] gives it.
+///
+/// ```no_run
+/// # async fn buy(db: quorate::Db) -> quorate::Result<bool> {
+/// loop {
+///     let watch = db.watch("gold").await?;
+///     if db.get::<i64>("gold").await?.unwrap_or(0) < 50 {
+///         return Ok(false);
+///     }
+///     let buy = (db.incr_by("gold", -50), db.sadd("items", "sword"));
+///     if watch.transaction(buy).await?.is_some() {
+///         return Ok(true);
+///     }
+/// }
+/// # }
+/// ```
+#[derive(Debug)]
+#[must_use = "only its own transaction checks the keys"]
+pub struct Watch {
+    db: Db,
+    watched: Vec<Watched>,
+}
+
+/// # Transactions
+impl Db {
+    /// Executes calls with no other command between them. Blocking calls do not wait.
+    ///
+    /// As in Redis, nothing is rolled back: if one command is refused, the others take effect, and the error has [`Effect::Applied`].
+    ///
+    /// ```no_run
+    /// # async fn example(db: quorate::Db) -> quorate::Result<()> {
+    /// let (matches, _) = db.transaction((db.incr("matches"), db.publish("news", "over"))).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn transaction<C: Calls>(&self, calls: C) -> Call<C::Output> {
+        let plan = self.join(Vec::new(), calls).map(|(job, read)| {
+            let read: Reader<_> = Box::new(|reply| read(reply)?.ok_or_else(incomplete));
+            (job, read)
+        });
+        Call { node: self.node.clone(), plan }
+    }
+
+    /// Begins to watch keys. Read them afterwards, and not through [`Db::local`]. Cost: one read.
+    ///
+    /// # Errors
+    /// When a key is too long, or the cluster does not answer.
+    pub async fn watch(&self, keys: impl Args) -> Result<Watch> {
+        let (keys, database) = (words_of(&keys)?, self.database);
+        self.check_database()?;
+        let words = words_of(&("EXISTS", &keys))?;
+        Command::check_keys(&words, self.node.key_max())?;
+        ready(&self.node).await?;
+        let revision = self.node.watch(database, &keys).await;
+        let revision = revision.map_err(|error| Error::from(error).with(Effect::None))?;
+        let watched = keys.into_iter().map(|key| Watched { database, key, revision }).collect();
+        Ok(Watch { db: self.clone(), watched })
+    }
+
+    fn join<C: Calls>(
+        &self,
+        watched: Vec<Watched>,
+        calls: C,
+    ) -> Result<(Job, Reader<Option<C::Output>>)> {
+        let mut operations = Vec::new();
+        let split = calls.join(&self.node, &mut operations)?;
+        let writes = operations.iter().any(|operation| operation.command.is_write());
+        let effect = if writes { Effect::Applied } else { Effect::None };
+        let read = Box::new(move |reply| {
+            // Any other reply says that nothing was executed: an error, or nil after a change of a watched key.
+            let Reply::Array(replies) = reply else { return Value::of(reply).map(|_| None) };
+            split(&mut replies.into_iter()).map(Some).map_err(|error| error.with(effect))
+        });
+        let (request, consistency) =
+            (Request::Transaction { watched, operations }, self.consistency);
+        Ok((Job { request, consistency }, read))
+    }
+}
+
+impl Watch {
+    /// Executes calls as [`Db::transaction`] does. Gives none, and has no effect, if a watched key has changed.
+    pub fn transaction<C: Calls>(self, calls: C) -> Call<Option<C::Output>> {
+        Call { plan: self.db.join(self.watched, calls), node: self.db.node }
+    }
+}
+
+fn incomplete() -> Error {
+    Error::conversion("the reply of a transaction is incomplete").with(Effect::Unknown)
+}
+
+impl<T: Send + 'static> Calls for Call<T> {
+    type Output = T;
+
+    fn join(self, node: &Node, operations: &mut Vec<Operation>) -> Result<Splitter<T>> {
+        let (job, read) = self.plan_for(node)?;
+        let Request::One(operation) = job.request else {
+            return Err(Error::new(ErrorKind::Invalid, "ERR transactions cannot be nested"));
+        };
+        operations.push(operation);
+        Ok(Box::new(|replies| read(replies.next().ok_or_else(incomplete)?)))
+    }
+}
+
+impl<C: Calls> Calls for Vec<C> {
+    type Output = Vec<C::Output>;
+
+    fn join(self, node: &Node, operations: &mut Vec<Operation>) -> Result<Splitter<Self::Output>> {
+        let each = self.into_iter().map(|calls| calls.join(node, operations));
+        let each = each.collect::<Result<Vec<_>>>()?;
+        Ok(Box::new(|replies| each.into_iter().map(|split| split(replies)).collect()))
+    }
+}
+
+macro_rules! tuples {
+    () => {};
+    ($first:ident $($rest:ident)*) => {
+        impl<$first: Calls, $($rest: Calls),*> Calls for ($first, $($rest,)*) {
+            type Output = ($first::Output, $($rest::Output,)*);
+
+            #[expect(non_snake_case, reason = "each part is named after its type")]
+            fn join(
+                self,
+                node: &Node,
+                operations: &mut Vec<Operation>,
+            ) -> Result<Splitter<Self::Output>> {
+                let ($first, $($rest,)*) = self;
+                let $first = $first.join(node, operations)?;
+                $(let $rest = $rest.join(node, operations)?;)*
+                Ok(Box::new(|replies| Ok(($first(replies)?, $($rest(replies)?,)*))))
+            }
+        }
+        tuples!($($rest)*);
+    };
+}
+
+tuples!(A B C D E F G H I J K L);
