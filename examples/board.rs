@@ -10,8 +10,9 @@
 //! Invariant: every terminal shows one and the same board.
 #![expect(clippy::print_stdout, reason = "this is a program for a terminal")]
 
-use quorate::presence::{ClusterPresence, Presence};
-use quorate::{Config, rendezvous};
+use std::collections::BTreeMap;
+
+use quorate::{Config, Node};
 use tokio::sync::mpsc;
 
 const BOARD: &str = "board";
@@ -23,21 +24,21 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let name = std::env::args().nth(1).ok_or("usage: board NAME")?;
     let mut config = Config::default();
     config.node.notify_keyspace_events = "Kh".parse()?;
-    let node = rendezvous::start("example-board", config).await?;
-    let presence = ClusterPresence::new(node.clone());
+    let node = Node::builder().cluster("example-board").config(config).start().await?;
+    let db = node.db();
 
-    let changes = presence.subscribe(BOARD_CHANGES).await?;
-    let own = presence.bound();
-    own.hset(BOARD, &name, "online".into()).await?;
+    let mut changes = db.subscribe::<()>(BOARD_CHANGES).await?;
+    let own = db.bound();
+    own.hset(BOARD, &name, "online").await?;
 
     let mut lines = lines();
     loop {
         tokio::select! {
             _ = tokio::signal::ctrl_c() => break,
-            Some(doing) = lines.recv() => { own.hset(BOARD, &name, doing.into()).await?; }
+            Some(doing) = lines.recv() => { own.hset(BOARD, &name, doing).await?; }
             Some(_) = changes.next() => {
-                for (name, doing) in presence.hgetall(BOARD).await? {
-                    print!("| {name}: {} ", String::from_utf8_lossy(&doing));
+                for (name, doing) in db.hgetall::<BTreeMap<String, String>>(BOARD).await? {
+                    print!("| {name}: {doing} ");
                 }
                 println!("|");
             }

@@ -8,8 +8,7 @@
 //! here, and the others see it. Invariant: what is said after `hears all` is shown in every terminal.
 #![expect(clippy::print_stdout, reason = "this is a program for a terminal")]
 
-use quorate::presence::{ClusterPresence, Delivery, Presence};
-use quorate::{Config, rendezvous};
+use quorate::{Config, Node};
 use tokio::sync::mpsc;
 
 const HERE: &str = "here";
@@ -22,31 +21,22 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let name = std::env::args().nth(1).ok_or("usage: chat NAME")?;
     let mut config = Config::default();
     config.node.notify_keyspace_events = "Ks".parse()?;
-    let node = rendezvous::start("example-chat", config).await?;
-    let presence = ClusterPresence::new(node.clone());
+    let node = Node::builder().cluster("example-chat").config(config).start().await?;
+    let db = node.db();
 
-    let room = presence.listen();
-    room.add(ROOM).await?;
-    room.add(HERE_CHANGES).await?;
+    let mut room = db.subscribe::<String>([ROOM, HERE_CHANGES]).await?;
     println!("* {name} hears all; end with Ctrl-C");
-    presence.bound().sadd(HERE, vec![name.clone().into()]).await?;
+    db.bound().sadd(HERE, &name).await?;
 
     let mut lines = lines();
     loop {
         tokio::select! {
             _ = tokio::signal::ctrl_c() => break,
-            Some(line) = lines.recv() => {
-                presence.publish(ROOM, format!("{name}: {line}").into()).await?;
-            }
+            Some(line) = lines.recv() => db.publish(ROOM, format!("{name}: {line}")).await?,
             heard = room.next() => match heard {
-                Some(Delivery::Message(said)) if said.topic() == ROOM => {
-                    println!("{}", String::from_utf8_lossy(&said.payload));
-                }
-                Some(Delivery::Message(_)) => {
-                    let names = presence.smembers(HERE).await?.join(&b", "[..]);
-                    println!("* here: {}", String::from_utf8_lossy(&names));
-                }
-                Some(Delivery::Lost { count }) => println!("* {count:?} messages are missing"),
+                Some(Ok(said)) if said.channel == ROOM => println!("{}", said.payload),
+                Some(Ok(_)) => println!("* here: {}", db.smembers::<Vec<String>>(HERE).await?.join(", ")),
+                Some(Err(error)) => println!("* {error}"),
                 None => break,
             },
         }

@@ -97,6 +97,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::start`].
+    #[doc(hidden)]
     pub fn assemble(config: Config, parts: Parts) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(Self::put_together(config, parts, None))
     }

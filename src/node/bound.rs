@@ -46,6 +46,7 @@ impl Bound {
 impl Node {
     /// Gives a handle whose writes go with this process.
     #[must_use]
+    #[doc(hidden)]
     pub fn bound(&self) -> Bound {
         Bound(self.clone())
     }
@@ -53,12 +54,14 @@ impl Node {
     /// Lets a client in whose writes can go with it, earlier than with the node: give the operations that it writes
     /// [`Client::bind`]. When it is dropped, the node sees to it that they go, however long that takes.
     #[must_use]
+    #[doc(hidden)]
     pub fn client(&self) -> Client {
         self.0.consensus.clients().enter()
     }
 
     /// The patterns of `[[bind]]`.
     #[must_use]
+    #[doc(hidden)]
     pub fn patterns(&self) -> &Patterns {
         &self.0.patterns
     }

@@ -35,6 +35,7 @@ pub struct Door {
 
 impl Node {
     /// Tells the other nodes where clients reach this node's Redis door, or that it has none.
+    #[doc(hidden)]
     pub async fn tell_door(&self, address: Option<SocketAddr>) {
         let text = address.map(|address| address.to_string()).unwrap_or_default();
         if let Err(error) = self.0.membership.set_fact(FACT, &text).await {
@@ -45,6 +46,7 @@ impl Node {
     /// Gives the Redis doors of all nodes that serve, the one that has served longest first. None when gossip believes that
     /// the majority of the voters is gone, because no node that this one knows can serve then. Never waits.
     #[must_use]
+    #[doc(hidden)]
     pub fn doors(&self) -> Vec<Door> {
         if self.without_majority().is_some() {
             return Vec::new();
@@ -62,6 +64,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// Safe.
+    #[doc(hidden)]
     pub async fn all_doors(&self) -> Vec<Door> {
         let told = self.until(|node| node.knows_all().then_some(()));
         let _late = timeout(TOLD_MAX, told).await;
@@ -79,6 +82,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// Safe.
+    #[doc(hidden)]
     pub async fn doors_other_than(&self, known: &[Door]) -> Vec<Door> {
         self.until(|node| Some(node.doors()).filter(|doors| doors != known)).await
     }

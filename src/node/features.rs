@@ -14,12 +14,14 @@ impl Node {
     /// Gives the shared settings that this node follows. They are the cluster's, and may differ from [`Node::config`].
     /// `QUORATE.SET` changes them.
     #[must_use]
+    #[doc(hidden)]
     pub fn settings(&self) -> Settings {
         self.consensus().settings()
     }
 
     /// Gives the feature level of the cluster, as far as this node has applied the log. `QUORATE.UPGRADE` raises it.
     #[must_use]
+    #[doc(hidden)]
     pub fn level(&self) -> Level {
         self.consensus().level()
     }

@@ -64,6 +64,7 @@ impl Node {
     ///
     /// # Errors
     /// In the place of each message as [`Node::publish`]; the others are published.
+    #[doc(hidden)]
     pub fn publish_all(
         &self,
         drafts: &[Draft],
@@ -89,8 +90,8 @@ impl Node {
 
     /// Opens a subscriber with its own bounded queue. Subscribe only once [`Node::ready`] has returned: from then on every
     /// later publish on any node is delivered. Made [causal](Subscriber::causal), it gives a message only once this node has
-    /// applied what the publisher's node had written before, so that a read with
-    /// [`Consistency::Local`](super::Consistency::Local) sees that.
+    /// applied what the publisher's node had written before, so that a
+    /// [local read](crate::Db::local) sees that.
     #[must_use]
     pub fn subscriber(&self) -> Subscriber {
         self.pubsub().subscriber()
@@ -127,6 +128,7 @@ impl Node {
 
     /// Gives pub/sub itself, for what a door needs beyond these.
     #[must_use]
+    #[doc(hidden)]
     pub fn pubsub(&self) -> &PubSub {
         &self.0.pubsub
     }

@@ -5,6 +5,7 @@
 //! promises stops, and says why.
 
 mod assembly;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod bind;
 mod bound;
 #[cfg(test)]
@@ -33,8 +34,10 @@ mod lifecycle;
 mod logged_message_tests;
 mod memory;
 mod messages;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod meter;
 mod notify;
+#[cfg_attr(not(clippy), doc(hidden))]
 pub mod overview;
 mod ports;
 #[cfg(test)]
@@ -60,12 +63,15 @@ use std::sync::{Arc, OnceLock};
 use parking_lot::Mutex;
 use tokio::sync::{broadcast, watch};
 
+#[doc(hidden)]
 pub use self::assembly::Parts;
 pub(crate) use self::assembly::random;
 use self::bind::Patterns;
+#[doc(hidden)]
 pub use self::bound::Bound;
 pub use self::claims::{Claim, ClaimError, ClaimOwner, Vacant};
 pub use self::config::Config;
+#[doc(hidden)]
 pub use self::doors::Door;
 pub use self::error::{Error, StartError};
 pub use self::events::{Event, Events};
@@ -74,6 +80,7 @@ pub(crate) use self::fleet::Machine;
 use self::lifecycle::Phase;
 use self::meter::Meter;
 use self::overview::History;
+#[doc(hidden)]
 pub use self::requests::{Consistency, Interrupt};
 pub use self::status::Status;
 pub(crate) use self::succession::Succession;
@@ -86,7 +93,19 @@ use crate::time::Timestamp;
 use crate::transport::Transport;
 use crate::tunnel::Tunnels;
 
-/// A running node. Cheap to clone; all clones are the same node.
+/// A running node. Cheap to clone; all clones are the same node. It runs until [`Node::leave`], even if all clones are dropped.
+///
+/// ```no_run
+/// # async fn example() -> quorate::Result<()> {
+/// let node = quorate::Node::builder().cluster("my-game").start().await?;
+/// if let Some(room) = node.claim(b"room:7").await? {
+///     node.db().bound().hset("rooms", 7, node.id()).await?;
+///     room.save("the state of the match".into()).await?;
+/// }
+/// node.leave().await;
+/// # Ok(())
+/// # }
+/// ```
 #[derive(Clone, Debug)]
 pub struct Node(Arc<Inner>);
 

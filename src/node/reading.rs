@@ -34,6 +34,7 @@ impl Node {
     ///
     /// # Errors
     /// As [`Node::execute`]; never for [`Consistency::Local`].
+    #[doc(hidden)]
     pub async fn read(
         &self,
         requests: &[Request],
@@ -119,6 +120,7 @@ impl Node {
     ///
     /// # Errors
     /// As for a read.
+    #[doc(hidden)]
     pub async fn watch(&self, database: u8, keys: &[Bytes]) -> Result<u64, Error> {
         let mut at = self.confirm(self.consensus().deadline()).await?;
         while self.consensus().has_overdue(at, database, keys) {
@@ -134,6 +136,7 @@ impl Node {
     ///
     /// # Errors
     /// As for a read.
+    #[doc(hidden)]
     pub async fn revision(&self) -> Result<u64, Error> {
         self.confirm(self.consensus().deadline()).await?;
         Ok(self.consensus().revision())

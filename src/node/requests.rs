@@ -51,6 +51,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// The requests may still take effect.
+    #[doc(hidden)]
     pub async fn execute(&self, requests: Vec<Request>) -> Vec<Result<Reply, Error>> {
         self.execute_by(requests, self.consensus().deadline()).await
     }
@@ -60,6 +61,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// The requests may still take effect.
+    #[doc(hidden)]
     pub async fn execute_by(
         &self,
         mut requests: Vec<Request>,
@@ -74,6 +76,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// The requests may still take effect.
+    #[doc(hidden)]
     pub async fn execute_as_bound(&self, requests: Vec<Request>) -> Vec<Result<Reply, Error>> {
         self.execute_bound_by(requests, self.consensus().deadline()).await
     }
@@ -124,6 +127,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// The command may still take effect.
+    #[doc(hidden)]
     pub async fn command(&self, command: Command) -> Result<Reply, Error> {
         let request = Request::One(Operation::new(0, command));
         self.execute(vec![request]).await.pop().unwrap_or(Err(Error::Stopped))
@@ -131,6 +135,7 @@ impl Node {
 
     /// How many keys each database has, as far as this node has applied the log. It never waits.
     #[must_use]
+    #[doc(hidden)]
     pub fn sizes(&self) -> Vec<Size> {
         self.consensus().sizes()
     }
@@ -147,6 +152,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// Dropping the future ends the wait. An element that was given at that very moment goes back to its list.
+    #[doc(hidden)]
     pub async fn wait(
         &self,
         operation: Operation,
@@ -168,6 +174,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// As [`Node::wait`].
+    #[doc(hidden)]
     pub async fn wait_unconfirmed(
         &self,
         operation: Operation,

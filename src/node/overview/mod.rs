@@ -57,6 +57,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// Safe.
+    #[doc(hidden)]
     pub async fn reports(&self) -> Vec<Told> {
         let told = |(id, micros, answer): (NodeId, u64, Result<Box<RawValue>, String>)| {
             let (report, error) = match answer {
@@ -72,6 +73,7 @@ impl Node {
     ///
     /// # Cancel safety
     /// Safe.
+    #[doc(hidden)]
     pub async fn history(&self) -> Vec<Happening> {
         let answers = self.ask_all(HISTORY).await.into_iter();
         let known = answers.filter_map(|(_, _, answer)| {

@@ -21,6 +21,7 @@ impl Node {
     /// Tells how many parts of a key (itself, its fields or its members) go with which process, by the names of the nodes. Empty when
     /// the key stays whoever ends.
     #[must_use]
+    #[doc(hidden)]
     pub fn owners_of_key(&self, database: u8, key: &[u8]) -> BTreeMap<String, usize> {
         let sessions = self.0.consensus.sessions().borrow().clone();
         let mut counts = BTreeMap::new();
@@ -35,6 +36,7 @@ impl Node {
 
     /// Tells with which process each field or member of a key goes; those that stay are left out.
     #[must_use]
+    #[doc(hidden)]
     pub fn owners_of_elements(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, String> {
         let sessions = self.0.consensus.sessions().borrow().clone();
         let owners = self.0.consensus.owners(database, key).into_iter();
