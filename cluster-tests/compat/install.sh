@@ -1,13 +1,14 @@
 # Installs quorate as its users do, in folders outside the checkout, and runs the first examples of README.md there: the npm
-# tarballs with Colyseus as ESM, CommonJS and TypeScript, the library from a git URL, and the program from a git URL.
+# tarballs with Colyseus as ESM, CommonJS and TypeScript, the library from a git URL, and the program from a git URL. `game`, which
+# runs only when it is named, builds a copy of the Rust game and plays it in Chromium (game/play.mjs).
 # Owns: the packages, the git repository, and what makes an example a program that ends. Does not own: the examples. Invariant: an
 # example runs as README.md has it, from the files that git knows or would add, as they are.
-options="[esm|cjs|ts|rust|program]..."
+options="[esm|cjs|ts|rust|game|program]..."
 
 words=()
 for argument in "$@"; do
   case $argument in
-    esm | cjs | ts | rust | program) words+=("$argument") ;;
+    esm | cjs | ts | rust | game | program) words+=("$argument") ;;
     *) usage "$options" ;;
   esac
 done
@@ -87,8 +88,26 @@ rust() {
   cp "$root/Cargo.lock" .
   cargo add --quiet --git "file://$CARGO_TARGET_DIR/install/quorate" quorate --no-default-features
   cargo add --quiet tokio --features macros,rt-multi-thread
-  example rust >src/main.rs
-  CARGO_PROFILE_DEV_DEBUG=false cargo run
+  example rust,no_run >src/main.rs
+  test "$(wc -l <src/main.rs)" -le 12
+  export CARGO_PROFILE_DEV_DEBUG=false
+  cargo run
+  # The state has outlived the first process.
+  cargo run | grep '^visit 2,'
+}
+
+# The game is no member of the workspace, so its format, lints and tests are checked here too.
+rust_game() {
+  cp -r "$root/examples/four-in-a-row" "$place/rust-game" && cd "$place/rust-game"
+  cp "$root/Cargo.lock" "$root/rustfmt.toml" .
+  sed -i "s|path = \"\.\./\.\.[^\"]*\"|git = \"file://$CARGO_TARGET_DIR/install/quorate\"|" Cargo.toml
+  export CARGO_PROFILE_DEV_DEBUG=false
+  cargo fmt --check
+  cargo test
+  cargo build
+  cargo clippy --all-targets -- -D warnings
+  install_node "$target/game" "$here"/{page/package.json,page/browser.mjs,game/play.mjs}
+  timeout 300 node "$target/game/play.mjs" "$target/debug/four-in-a-row"
 }
 
 program() {
@@ -124,9 +143,10 @@ if asked esm || asked cjs || asked ts; then
   if asked cjs; then check cjs "the Colyseus example as CommonJS"; fi
   if asked ts; then check ts "the Colyseus example as TypeScript, with tsc --strict"; fi
 fi
-if asked rust || asked program; then
+if asked rust || asked game || asked program; then
   check repository "the files are a git repository"
   if asked rust; then check rust "the Rust example, with the library from a git URL"; fi
+  if asked game; then check rust_game "the Rust game, played over two processes in Chromium"; fi
   if asked program; then check program "the program, installed from a git URL, is ready"; fi
 fi
 conclude

@@ -1,0 +1,123 @@
+// Plays examples/four-in-a-row in Chromium over two processes, through a SIGTERM and a kill: node play.mjs PROGRAM [FOLDER FOR PICTURES]
+// Owns: the processes, and a balancer for each player. Invariant: it plays by clicks, and judges by what the pages show.
+import assert from "node:assert/strict";
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { mkdtempSync, rmSync } from "node:fs";
+import { connect, createServer } from "node:net";
+import { tmpdir } from "node:os";
+import { join } from "node:path";
+import { createInterface } from "node:readline";
+import { pipeline } from "node:stream";
+import { launch, PHONE, says } from "./browser.mjs";
+
+const [program, pictures] = process.argv.slice(2);
+const folder = mkdtempSync(join(tmpdir(), "quorate-game-"));
+const children = [];
+const browsers = [];
+process.on("exit", () => {
+  for (const child of children) child.kill("SIGKILL");
+  rmSync(folder, { recursive: true, force: true, maxRetries: 5 });
+});
+
+async function start() {
+  const env = { ...process.env, QUORATE_RENDEZVOUS: folder, QUORATE_URL: "" };
+  const child = spawn(program, ["127.0.0.1:0"], { env, stdio: ["ignore", "pipe", "inherit"] });
+  children.push(child);
+  const ended = once(child, "exit");
+  for await (const line of createInterface(child.stdout)) {
+    const [, id, port] = line.match(/^node (\w+) plays at http:.*:(\d+)$/);
+    return { child, ended, id, port: Number(port) };
+  }
+  throw new Error("the game ended before it was ready");
+}
+
+/** Opens the game through a port that leads to `player.server`, as a load balancer's would. */
+async function enter(name, server) {
+  const { browser, page, errors } = await launch();
+  browsers.push(browser);
+  const player = { name, server, page, errors, sockets: 0 };
+  const balancer = createServer((client) => {
+    client.once("data", (request) => (player.sockets += Number(request.includes("GET /play"))));
+    pipeline(client, connect(player.server.port, "127.0.0.1"), client, () => client.destroy());
+  });
+  await once(balancer.listen(0, "127.0.0.1"), "listening");
+  await page.setViewport(PHONE);
+  await page.goto(`http://127.0.0.1:${balancer.address().port}`);
+  await page.type("#name", name);
+  await page.click("#join button");
+  return player;
+}
+
+const board = (player) => player.page.$$eval("#board button", (columns) => columns.map((column) => [...column.children].map((cell) => cell.className[0]).join("")).join("|"));
+
+async function drop(player, column) {
+  await says(player.page, "#status", "Your turn");
+  await player.page.click(`#board button:nth-child(${column})`);
+}
+
+/** Plays one move of each player, and waits until both have seen both. */
+async function round(red, yellow) {
+  await drop(red, 1);
+  await drop(yellow, 2);
+  await says(red.page, "#status", "Your turn");
+  await says(yellow.page, "#status", "is thinking");
+}
+
+/** Ends the process that runs the room. The player of the other process must keep its WebSocket. */
+async function endOwner(players, signal) {
+  const where = await says(players[0].page, "#where", "runs on node");
+  const moved = players.find((player) => where.includes(player.server.id));
+  const stays = players.find((player) => player !== moved);
+  const [owner, before, sockets, begin] = [moved.server, await board(moved), stays.sockets, performance.now()];
+  owner.child.kill(signal);
+  await says(stays.page, "#where", stays.server.id);
+  console.log(`after ${signal}, the room was seen on the other process within ${Math.round(performance.now() - begin)} ms`);
+  assert.deepEqual(await owner.ended, signal === "SIGTERM" ? [0, null] : [null, signal]);
+  moved.server = await start();
+  await says(moved.page, "#where", stays.server.id);
+  assert.deepEqual([await board(moved), await board(stays), stays.sockets], [before, before, sockets]);
+}
+
+try {
+  const [first, second] = [await start(), await start()];
+  const ann = await enter("<b>ann</b>", first);
+  await says(ann.page, "#status", "Waiting");
+  const players = [ann, await enter("bob", second)];
+  await Promise.all(players.map((player) => says(player.page, "#where", "Room 1 runs")));
+  const isAnnRed = (await says(ann.page, "#status")).includes("Your turn");
+  const [red, yellow] = isAnnRed ? players : [players[1], ann];
+
+  await round(red, yellow);
+  await endOwner(players, "SIGTERM");
+  await round(red, yellow);
+  await endOwner(players, "SIGKILL");
+  await round(red, yellow);
+  await red.page.reload();
+  await drop(red, 1);
+  await says(red.page, "#status", "You win.");
+  await says(yellow.page, "#status", `${red.name} wins.`);
+  for (const player of players) {
+    assert.equal(await board(player), "rrrr|yyy|||||");
+    assert.equal(await says(player.page, "#leaderboard", red.name), `${red.name}: 1`);
+    if (pictures) await player.page.screenshot({ path: join(pictures, `${player === red ? "red" : "yellow"}.png`) });
+  }
+
+  // The finished room moves too. Its win still counts once, and the lobby still pairs.
+  for (const player of players) {
+    player.server.child.kill("SIGTERM");
+    await player.server.ended;
+    player.server = await start();
+  }
+  for (const player of players) await player.page.click("#join button");
+  await Promise.all(players.map((player) => says(player.page, "#where", "Room 2 runs")));
+  for (const player of players) {
+    await player.page.reload();
+    assert.equal(await says(player.page, "#leaderboard", red.name), `${red.name}: 1`);
+    assert.deepEqual(player.errors.filter((text) => !text.startsWith("WebSocket connection")), []);
+  }
+  console.log("one match was played over two processes, through a SIGTERM and a kill");
+} finally {
+  await Promise.all(browsers.map((browser) => browser.close()));
+}
+process.exit(0);

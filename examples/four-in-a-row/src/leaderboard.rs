@@ -1,0 +1,32 @@
+//! Who has won most, in a sorted set that all processes share.
+//!
+//! Owns its keys and its channel. Invariant: a match counts once, even if two owners of its room both record it.
+
+use std::time::Duration;
+
+use futures_util::{Stream, StreamExt, stream};
+use quorate::node::Claim;
+use quorate::{Db, Result};
+
+const WINS: &str = "wins";
+const CHANGED: &str = "wins-changed";
+/// Longer than the saved state of a room is kept.
+const REMEMBERED: Duration = Claim::KEEP.saturating_mul(2);
+
+pub async fn record(db: &Db, room: &[u8], winner: &str) -> Result<()> {
+    let recorded = [b"recorded:", room].concat();
+    let watch = db.watch(&recorded).await?;
+    if !db.exists(&recorded).await? {
+        let mark = db.set_ex(&recorded, true, REMEMBERED);
+        watch.transaction((mark, db.zincr_by(WINS, winner, 1.0), db.publish(CHANGED, ""))).await?;
+    }
+    Ok(())
+}
+
+/// Gives the best ten now, and again after each change.
+pub async fn follow(db: Db) -> Result<impl Stream<Item = Result<Vec<(String, u32)>>>> {
+    // The news that messages were lost is a reason to read again, too.
+    let changes = db.subscribe::<()>(CHANGED).await?.map(drop);
+    let read = move |()| db.zrevrange_with_scores(WINS, 0, 9).into_future();
+    Ok(stream::iter([()]).chain(changes).then(read))
+}

@@ -1,0 +1,51 @@
+//! Four in a row for any number of processes, with no other server. README.md explains the parts.
+//!
+//! Owns the start and the end of one process. Invariant: on SIGTERM, its rooms are released before its node leaves.
+
+mod game;
+mod host;
+mod leaderboard;
+mod lobby;
+mod room;
+mod web;
+mod wire;
+
+use anyhow::{Context, bail};
+use quorate::Node;
+use tokio::net::TcpListener;
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::host::Host;
+
+const USAGE: &str = "usage: four-in-a-row GAME_IP:PORT [CLUSTER_PAGE_IP:PORT]";
+/// Leaves out the routine lines of the libraries below quorate.
+const LOG: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    tracing_subscriber::fmt().with_env_filter(LOG).with_writer(std::io::stderr).init();
+    let mut arguments = std::env::args().skip(1);
+    let address = arguments.next().context(USAGE)?;
+    let listener = TcpListener::bind(&address).await;
+    let listener = listener.with_context(|| format!("cannot listen on {address}; {USAGE}"))?;
+
+    let mut builder = Node::builder().cluster("four-in-a-row");
+    if let Some(page) = arguments.next() {
+        builder = builder.http(page);
+    }
+    let node = builder.start().await?;
+    let host = Host::new(node.clone());
+    tokio::spawn(host.clone().adopt_rooms());
+
+    let mut terminate = signal(SignalKind::terminate())?;
+    println!("node {} plays at http://{}", node.id(), listener.local_addr()?);
+    tokio::select! {
+        served = axum::serve(listener, web::routes(host.clone())) => served?,
+        why = node.stopped() => bail!("the node stopped: {why}"),
+        _ = terminate.recv() => {}
+        _ = tokio::signal::ctrl_c() => {}
+    }
+    host.release_all().await;
+    node.leave().await;
+    Ok(())
+}
