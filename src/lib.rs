@@ -35,6 +35,9 @@
 // by `cfg_attr`.
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod adapters;
+#[cfg(feature = "admin")]
+#[doc(hidden)]
+pub mod admin;
 mod api;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod bridge;

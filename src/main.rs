@@ -5,7 +5,7 @@
 
 mod cli;
 
-use std::io::{self, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 use std::process::ExitCode;
 
 use clap::Parser;
@@ -29,20 +29,7 @@ fn give_memory_back() {
 fn main() -> ExitCode {
     let arguments = Arguments::parse();
     let done = match arguments.command {
-        Some(Command::Keygen(flags)) => {
-            cli::keygen(flags.url.as_deref()).and_then(|text| cli::answer(&text))
-        }
-        Some(Command::Doctor(flags)) => cli::doctor::doctor(&flags),
-        Some(Command::Status(flags)) if flags.watch => cli::status::watch(&flags),
-        Some(Command::Status(flags)) => {
-            cli::status::status(&flags).and_then(|text| cli::answer(&text))
-        }
-        Some(Command::Recover(flags)) => {
-            cli::recover::recover(&flags).and_then(|text| cli::answer(&text))
-        }
-        Some(Command::Backup(flags)) => {
-            cli::backup::backup(&flags).and_then(|text| cli::answer(&text))
-        }
+        Some(Command::Admin(command)) => command.run(),
         Some(Command::CheckConfig(flags)) => cli::settings::check_config(&flags.file)
             .and_then(|()| cli::answer(&format!("{}: ok\n", flags.file.display()))),
         Some(Command::Follow(flags)) if flags.url.is_none() => {
@@ -53,17 +40,7 @@ fn main() -> ExitCode {
         Some(Command::Serve(flags)) => log_to_stderr().and_then(|()| cli::serve::serve(&flags)),
         None => log_to_stderr().and_then(|()| cli::serve::serve(&arguments.serve)),
     };
-    match done {
-        Ok(()) => ExitCode::SUCCESS,
-        Err(Failure::Usage(text)) => fail(2, &text),
-        Err(Failure::Fatal(text)) => fail(1, &text),
-    }
-}
-
-fn fail(code: u8, text: &str) -> ExitCode {
-    // When standard error is closed there is nobody left to tell; the exit code still says it.
-    drop(writeln!(io::stderr().lock(), "quorate: {text}"));
-    ExitCode::from(code)
+    done.map_or_else(|failure| ExitCode::from(failure.report()), |()| ExitCode::SUCCESS)
 }
 
 /// What `info` means: these tell much at that level that only their developers need. `openraft::raft` logs each call that

@@ -7,7 +7,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, Subcommand, ValueEnum};
+use clap::{Args, Parser, Subcommand};
 use quorate::time::duration_text;
 use serde::de::IntoDeserializer;
 use serde::de::value::StrDeserializer;
@@ -40,16 +40,8 @@ pub(crate) enum Command {
     Serve(Box<Serve>),
     /// Run a whole cluster in one process, to try quorate
     Dev(Dev),
-    /// Print a new cluster secret, or a whole QUORATE_URL
-    Keygen(Keygen),
-    /// Check a QUORATE_URL from this machine: DNS, UDP both ways, packet size, secret, versions, round trips
-    Doctor(Doctor),
-    /// Show members, voters, leader, sessions and lag of a running node
-    Status(Status),
-    /// Continue the cluster from one node, when the majority of the voters is gone for good
-    Recover(Recover),
-    /// Write the whole state of a running cluster to a file
-    Backup(Backup),
+    #[command(flatten)]
+    Admin(quorate::admin::Command),
     /// Migrate from a running Redis to the cluster, or back, without downtime
     Follow(Box<Follow>),
     /// Check a configuration file and say what is wrong with it
@@ -119,7 +111,7 @@ pub(crate) struct Serve {
     /// Do not open the Redis port
     #[arg(long)]
     pub(crate) no_resp: bool,
-    /// The TCP address of the HTTP port, which serves the page, health checks and metrics [default: 127.0.0.1:7380]
+    /// The TCP address of the HTTP port, which serves the page, health checks and metrics; also as a URL [default: 127.0.0.1:7380]
     #[arg(long, value_name = "IP:PORT", conflicts_with = "no_http", value_parser = http_address)]
     pub(crate) http: Option<SocketAddr>,
     /// Do not open the HTTP port
@@ -163,22 +155,6 @@ pub(crate) struct Follow {
     pub(crate) serve: Serve,
 }
 
-/// The flags of `keygen`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Keygen {
-    /// Print a QUORATE_URL for these seeds: HOST[:PORT][,HOST[:PORT]]...[/CLUSTER][?option=value]
-    #[arg(long, value_name = "HOSTS", num_args = 0..=1, default_missing_value = "127.0.0.1")]
-    pub(crate) url: Option<String>,
-}
-
-/// The arguments of `doctor`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Doctor {
-    /// The URL to check [default: QUORATE_URL]
-    #[arg(value_name = "URL")]
-    pub(crate) url: Option<String>,
-}
-
 /// The flags of `dev`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Dev {
@@ -191,54 +167,6 @@ pub(crate) struct Dev {
     /// The HTTP port of the first node; the others take the next ones. 0: any free port
     #[arg(long, value_name = "PORT", default_value_t = 7380)]
     pub(crate) http_base: u16,
-}
-
-/// The flags of `status`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Status {
-    /// The HTTP address of a node
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:7380")]
-    pub(crate) http: String,
-    /// Print the status as JSON
-    #[arg(long)]
-    pub(crate) json: bool,
-    /// Refresh every two seconds, until Ctrl-C
-    #[arg(long, conflicts_with = "json")]
-    pub(crate) watch: bool,
-}
-
-/// The flags of `recover`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Recover {
-    /// The HTTP address of the surviving node to continue from; choose the one with the highest "applied" in its status
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:7380")]
-    pub(crate) http: String,
-}
-
-/// The arguments of `backup`.
-#[derive(Clone, Debug, Args)]
-pub(crate) struct Backup {
-    /// The file to write
-    #[arg(value_name = "FILE")]
-    pub(crate) file: PathBuf,
-    /// The HTTP address of a node on this machine; a node refuses backups to other machines
-    #[arg(long, value_name = "URL", default_value = "http://127.0.0.1:7380")]
-    pub(crate) http: String,
-    /// The format of the file
-    #[arg(long, value_enum, default_value_t)]
-    pub(crate) format: Format,
-}
-
-/// The format of a backup. `serve --restore` reads all of them.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
-pub(crate) enum Format {
-    /// The whole state, for another quorate cluster
-    #[default]
-    Quorate,
-    /// An RDB file for Redis 5 and later; streams need Redis 7
-    Rdb,
-    /// An RDB file for Valkey 9, which stores expiring hash fields differently from Redis
-    Valkey,
 }
 
 /// The arguments of `check-config`.
@@ -306,6 +234,14 @@ mod tests {
             "--name a status",
         ] {
             assert_eq!(parse(wrong).unwrap_err().exit_code(), 2, "{wrong}");
+        }
+    }
+
+    #[test]
+    fn http_flag_takes_a_url_too() {
+        for form in ["127.0.0.1:6", "http://127.0.0.1:6/", "http://localhost:6"] {
+            assert_eq!(serve(&format!("--http {form}")).http.unwrap().to_string(), "127.0.0.1:6");
+            assert!(parse(&format!("follow --http {form}")).is_ok());
         }
     }
 

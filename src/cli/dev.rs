@@ -5,6 +5,7 @@
 use std::net::{SocketAddr, UdpSocket};
 
 use futures_util::future::{join_all, select_all, try_join_all};
+use quorate::admin::new_secret;
 use quorate::transport::Secret;
 
 use super::arguments::Dev;
@@ -14,8 +15,7 @@ use super::{Failure, files};
 
 /// Runs a cluster until a signal ends it.
 pub(crate) fn dev(flags: &Dev) -> Result<(), Failure> {
-    let all =
-        settings(flags, &Secret::generate(super::random_bytes()?), &free_addresses(flags.nodes)?)?;
+    let all = settings(flags, &new_secret()?, &free_addresses(flags.nodes)?)?;
     files::raise(all.iter().map(|one| one.resp.files_needed()).sum());
     runtime(None)?.block_on(async {
         let mut signals = Signals::listen()?;

@@ -4,8 +4,9 @@
 
 use std::net::Ipv4Addr;
 
+use quorate::admin::{http, plain};
+
 use super::arguments::Follow;
-use super::operator::{self, plain};
 use super::{Failure, serve, settings};
 
 /// Runs a node with a bridge until a signal asks it to leave.
@@ -33,6 +34,6 @@ pub(crate) fn steer(flags: &Follow) -> Result<String, Failure> {
     ];
     let order = words.into_iter().flatten().collect::<Vec<_>>().join(" ");
     let header = (!order.is_empty()).then_some(("quorate-follow", order.as_str()));
-    let text = operator::ask(&format!("http://{address}/follow"), header)?;
+    let text = http::ask(&format!("http://{address}/follow"), header)?;
     Ok(text.lines().map(|line| plain(line) + "\n").collect())
 }

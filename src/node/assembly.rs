@@ -237,6 +237,7 @@ fn begin(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     tokio::spawn(super::tunnels::run(node.clone()));
     tokio::spawn(overview::answer(node.clone()));
     tokio::spawn(super::memory::watch(node.clone()));
+    super::operator::start(node);
 }
 
 /// Where a process of this machine holds its lock.

@@ -37,6 +37,7 @@ mod messages;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod meter;
 mod notify;
+pub(crate) mod operator;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod overview;
 mod ports;

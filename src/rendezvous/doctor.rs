@@ -3,7 +3,7 @@
 //! Owns the checks and their words. Invariant: it joins nothing and changes nothing. It only dials the seeds, and is dialled back.
 
 use std::collections::BTreeSet;
-use std::net::SocketAddr;
+use std::net::{SocketAddr, UdpSocket};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -23,6 +23,9 @@ const ANSWER_MAX: Duration = Duration::from_secs(5);
 const SIZING: Duration = Duration::from_secs(1);
 /// The longest round trip between voters that the defaults are tested with.
 const ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
+
+/// How the finding about this machine's address begins.
+pub(crate) const OWN_ADDRESS: &str = "own address";
 
 /// How a check came out. Later ones are worse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -74,13 +77,13 @@ pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
     let first = match address::choose(&addresses) {
         Ok(first) => first,
         Err(why) => {
-            return Ok([all, vec![finding(Verdict::Bad, format!("own address: {why}"))]].concat());
+            return Ok([all, vec![finding(Verdict::Bad, format!("{OWN_ADDRESS}: {why}"))]].concat());
         }
     };
     let (transport, _incoming) = listen(url, first).await?;
     all.push(finding(
         Verdict::Good,
-        format!("own address: the next process here gets {}", transport.advertised()),
+        format!("{OWN_ADDRESS}: the next process here gets {}", transport.advertised()),
     ));
     let addresses: BTreeSet<_> =
         addresses.into_iter().filter(|it| it.is_ipv4() == first.is_ipv4()).collect();
@@ -100,16 +103,26 @@ pub async fn examine(url: &Url) -> Result<Vec<Finding>, Error> {
 
 /// Listens where the next process would, so that the seeds dial back through the same firewall rule.
 async fn listen(url: &Url, first: SocketAddr) -> Result<(Transport, transport::Incoming), Error> {
+    let (socket, listen) = address::bind(first)?;
+    visit(url, socket, "doctor", url.advertise.map(|ip| SocketAddr::new(ip, listen.port()))).await
+}
+
+/// Starts a transport that has the secret of `url` and belongs to no node.
+pub(crate) async fn visit(
+    url: &Url,
+    socket: UdpSocket,
+    name: &str,
+    advertise: Option<SocketAddr>,
+) -> Result<(Transport, transport::Incoming), Error> {
     let mut config = Config::default();
     url.apply(&mut config);
-    let (socket, listen) = address::bind(first)?;
     let rng_seed = random()?;
     let [a, b, c, d, e, f, g, h, ..] = random()?;
     let identity = Identity {
         cluster: config.cluster.id.clone(),
         node: NodeId::from_random(u64::from_le_bytes([a, b, c, d, e, f, g, h])),
-        name: "doctor".to_owned(),
-        advertise: url.advertise.map(|ip| SocketAddr::new(ip, listen.port())),
+        name: name.to_owned(),
+        advertise,
         settings: config.cluster.settings(),
     };
     let credentials = config.credentials(rng_seed).map_err(crate::node::StartError::Config)?;

@@ -24,6 +24,8 @@ mod fence;
 mod fleet;
 mod journal;
 mod journal_files;
+#[cfg(feature = "admin")]
+pub(crate) mod lookup;
 mod meet;
 mod place;
 mod replay;
@@ -38,6 +40,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 
 pub use self::doctor::{Finding, Verdict, examine};
+#[cfg(feature = "admin")]
+pub(crate) use self::doctor::{OWN_ADDRESS, visit};
 pub use self::error::Error;
 pub use self::meet::Starter;
 use self::place::MeetingPlace;

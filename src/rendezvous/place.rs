@@ -144,6 +144,22 @@ impl MeetingPlace {
         self.living(locks, ENDING)
     }
 
+    /// Lists the addresses of the living processes, and removes no file.
+    #[cfg(feature = "admin")]
+    pub(super) fn addresses(&self) -> Result<Vec<SocketAddr>, Error> {
+        let mut addresses = std::collections::BTreeSet::new();
+        for name in self.0.names()? {
+            let id = name.strip_suffix(ENDING).or_else(|| name.strip_suffix(STARTED));
+            if let Some(node) = id.and_then(|id| id.parse().ok())
+                && self.0.place().is_held(node)?
+                && let Some(text) = self.0.read(&name)?
+            {
+                addresses.extend(member(&text).map(|member| member.address));
+            }
+        }
+        Ok(addresses.into_iter().collect())
+    }
+
     /// Reads the files with one ending whose processes live, and clears away what the others left.
     fn living(&self, locks: &Place, ending: &str) -> Result<Members, Error> {
         let mut members = Members::new();

@@ -32,9 +32,10 @@ const FLOORS: &[(&str, u8)] = &[
     ("adapters/resp", 7),
     ("adapters/http", 7),
     ("api", 8),
-    ("cli", 8),
-    ("main", 8),
-    ("tidy", 8),
+    ("admin", 8),
+    ("cli", 9),
+    ("main", 9),
+    ("tidy", 9),
 ];
 
 /// Each outside engine, or part of the standard library, and the only rooms that may name it.
@@ -60,9 +61,9 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("axum", &["adapters/http"]),
     ("tower_service", &["adapters/http"]),
     ("base64", &["adapters/http"]),
-    ("clap", &["main", "cli"]),
+    ("clap", &["main", "cli", "admin"]),
     ("tracing_subscriber", &["main", "cli", "bindings/node"]),
-    ("ureq", &["main", "cli"]),
+    ("ureq", &["admin"]),
     ("std::time::SystemTime", &["time"]),
     ("std::time::UNIX_EPOCH", &["time"]),
     ("std::time::Instant", &[]),

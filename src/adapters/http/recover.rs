@@ -13,10 +13,10 @@ use axum::extract::{ConnectInfo, State};
 use axum::http::{HeaderMap, StatusCode};
 use axum::response::{IntoResponse, Response};
 use axum::routing::post;
-use serde_json::json;
 
 use super::caller::Caller;
 use crate::consensus::{Recovered, Refusal};
+use crate::node::operator;
 
 type Answer = Pin<Box<dyn Future<Output = Result<Recovered, Refusal>> + Send>>;
 
@@ -45,19 +45,7 @@ async fn answer(
         return refused(StatusCode::FORBIDDEN, &format!("the header '{HEADER}' is missing"));
     }
     match recover().await {
-        Ok(recovered) => Json(told(&recovered)).into_response(),
+        Ok(recovered) => Json(operator::describe(&recovered)).into_response(),
         Err(refusal) => refused(StatusCode::CONFLICT, &refusal.to_string()),
     }
-}
-
-fn told(recovered: &Recovered) -> serde_json::Value {
-    let Recovered { before, formation, last, voters } = recovered;
-    json!({
-        "epoch": formation.epoch,
-        "formation": formation.to_string(),
-        "before": before.to_string(),
-        "last": last,
-        "voters": voters,
-        "lost": "writes that the other voters had acknowledged and this node had not received",
-    })
 }

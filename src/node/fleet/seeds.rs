@@ -15,8 +15,8 @@ use tokio::time::Instant;
 
 use crate::ids::NodeId;
 use crate::membership::{View, resolve};
-use crate::node::Node;
 use crate::node::lifecycle::Phase;
+use crate::node::{Node, operator};
 use crate::time::beat;
 use crate::transport::{Error, Reached};
 
@@ -185,7 +185,7 @@ fn found(reached: Result<Option<Reached>, Error>) -> Found {
 fn due(node: &Node, view: &View) -> Vec<SocketAddr> {
     let is_alive = |id: &NodeId| view.get(id).is_some_and(|member| member.alive);
     let mut callers = node.0.transport.callers();
-    callers.retain(|(remote, _)| !is_alive(&remote.id));
+    callers.retain(|(remote, _)| !is_alive(&remote.id) && remote.name != operator::CALLER);
     let mut known = node.0.fleet.contacts.lock();
     let Known { contacts, listed, .. } = &mut *known;
     let callers = callers.into_iter().map(|(it, from)| (it.address, Origin::Caller(it.name, from)));

@@ -1,29 +1,32 @@
 //! `quorate backup`: the whole state of a running cluster in one file.
 //!
-//! Owns the file: it is written under another name, read back with every byte checked, and only then renamed. Asks the
-//! HTTP port of any node. Invariant: the named file is either a complete backup or unchanged.
+//! Owns the file: it is written under another name, read back with every byte checked, and only then renamed.
+//! Invariant: the named file is either a complete backup or unchanged.
 
 use std::fs::File;
 use std::io::{BufReader, BufWriter};
 use std::path::{Path, PathBuf};
-use std::time::Duration;
-
-use quorate::rdb::{self, FileReader};
-use quorate::storage::{BackupFile, open_foreign};
 
 use super::Failure;
 use super::arguments::{Backup, Format};
-
-/// How long the node may take to begin.
-const BEGIN_MAX: Duration = Duration::from_secs(30);
+use super::connection::Connection;
+use super::fleet::Wanted;
+use super::target::Environment;
+use crate::node::operator::Request;
+use crate::rdb::{self, FileReader};
+use crate::storage::{BackupFile, open_foreign};
 
 const EXPIRING_FIELDS: &str = "It has hash fields that expire, which need Redis 7.4 or later. For Valkey, use --format valkey.\n";
 
 /// Takes a backup; gives the text that says what is in the file.
-pub(crate) fn backup(arguments: &Backup) -> Result<String, Failure> {
+pub(super) fn backup(arguments: &Backup) -> Result<String, Failure> {
+    write(&Connection::open(&arguments.choice, Wanted::Any, &Environment::read())?, arguments)
+}
+
+pub(super) fn write(connection: &Connection, arguments: &Backup) -> Result<String, Failure> {
     let path = &arguments.file;
     let part = PathBuf::from(format!("{}.part", path.display()));
-    let taken = take(arguments, &part).and_then(|bytes| {
+    let taken = take(connection, arguments.format, &part).and_then(|bytes| {
         let mut note = "";
         let held = match arguments.format {
             Format::Quorate => format!("{} chunks", check(&part)?),
@@ -51,25 +54,11 @@ fn failed(path: &Path, error: &dyn std::fmt::Display) -> Failure {
 }
 
 /// Writes what the node sends to `part`; gives how many bytes that are.
-fn take(arguments: &Backup, part: &Path) -> Result<u64, Failure> {
-    let query = if arguments.format == Format::Quorate { "" } else { "?format=rdb" };
-    let url = format!("{}/backup{query}", arguments.http.trim_end_matches('/'));
-    let agent: ureq::Agent = ureq::Agent::config_builder()
-        .timeout_recv_response(Some(BEGIN_MAX))
-        .http_status_as_error(false)
-        .proxy(None)
-        .build()
-        .into();
-    let asked = |error: ureq::Error| Failure::Fatal(format!("request to {url} failed: {error}"));
-    let mut response = agent.get(&url).call().map_err(asked)?;
-    if response.status() != 200 {
-        let why = response.body_mut().with_config().limit(4_096).read_to_string();
-        let why = why.unwrap_or_default();
-        return Err(Failure::Fatal(format!("{url}: {}: {}", response.status(), why.trim())));
-    }
+fn take(connection: &Connection, format: Format, part: &Path) -> Result<u64, Failure> {
+    let request = if format == Format::Quorate { Request::Backup } else { Request::Rdb };
+    let mut body = connection.ask(request)?;
     let mut file = File::create(part).map_err(|error| failed(part, &error))?;
-    let mut body = response.body_mut().with_config().limit(u64::MAX).reader();
-    let written = if arguments.format == Format::Valkey {
+    let written = if format == Format::Valkey {
         let reader = FileReader::new(BufReader::new(body)).map_err(|error| failed(part, &error))?;
         rdb::file_for_valkey(reader, &mut BufWriter::new(&file))
     } else {

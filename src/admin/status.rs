@@ -1,6 +1,6 @@
 //! `quorate status`: what a running node says of itself and its cluster, as a table for people or as JSON.
 //!
-//! Owns the table. Reads only the JSON of the HTTP port, so it works across versions: a missing field
+//! Owns the table. Reads only the node's JSON, so it works across versions: a missing field
 //! shows as `-`. Invariant: the answer is bounded in time and size, and nothing in it can move the terminal's cursor.
 
 use std::io::{self, IsTerminal};
@@ -9,35 +9,37 @@ use std::time::Duration;
 use serde_json::Value;
 
 use super::arguments::Status;
-use super::{Failure, answer};
+use super::connection::Connection;
+use super::fleet::Wanted;
+use super::target::Environment;
+use super::{Failure, answer, plain};
+use crate::node::operator::Request;
 
 /// How often `--watch` asks.
 const PAUSE: Duration = Duration::from_secs(2);
 /// Puts the cursor at the top left, and clears what was below it.
 const CLEAR: &str = "\u{1b}[H\u{1b}[J";
-const TIMEOUT: Duration = Duration::from_secs(5);
-const ANSWER_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
 /// Gives the text that answers `quorate status`.
-pub(crate) fn status(arguments: &Status) -> Result<String, Failure> {
-    let text = ask(&arguments.http)?;
-    let wrong =
-        |error| Failure::Fatal(format!("{}/status did not return JSON: {error}", arguments.http));
-    let answer: Value = serde_json::from_str(&text).map_err(wrong)?;
-    if arguments.json {
-        return Ok(format!("{answer:#}\n"));
-    }
-    Ok(table(&answer))
+pub(super) fn status(arguments: &Status) -> Result<String, Failure> {
+    let answer = connect(arguments)?.json(Request::Status)?;
+    Ok(if arguments.json { format!("{answer:#}\n") } else { table(&answer) })
 }
 
-/// Prints the status repeatedly, also while the node does not answer. Returns when standard output is closed.
-pub(crate) fn watch(arguments: &Status) -> Result<(), Failure> {
+/// Prints the status repeatedly, of the same node for as long as that answers. Returns when standard output is closed.
+pub(super) fn watch(arguments: &Status) -> Result<(), Failure> {
     // What is not read by a person is not cleared.
     let clear = if io::stdout().is_terminal() { CLEAR } else { "\n" };
+    let mut kept = None;
     loop {
-        let text = match status(arguments) {
-            Ok(text) => text,
-            Err(Failure::Fatal(why) | Failure::Usage(why)) => format!("{why}\n"),
+        let connection = kept.take().map_or_else(|| connect(arguments), Ok);
+        let text = match connection.and_then(|it| Ok((it.json(Request::Status)?, it))) {
+            Ok((status, connection)) => {
+                kept = Some(connection);
+                table(&status)
+            }
+            Err(Failure::Fatal(why)) => format!("{why}\n"),
+            Err(usage) => return Err(usage),
         };
         answer(&format!("{clear}{text}"))?;
         // Nothing unparks this thread; if something did, the answer would come early.
@@ -45,13 +47,8 @@ pub(crate) fn watch(arguments: &Status) -> Result<(), Failure> {
     }
 }
 
-fn ask(base: &str) -> Result<String, Failure> {
-    let url = format!("{}/status", base.trim_end_matches('/'));
-    let agent: ureq::Agent =
-        ureq::Agent::config_builder().timeout_global(Some(TIMEOUT)).proxy(None).build().into();
-    let failed = |error: ureq::Error| Failure::Fatal(format!("request to {url} failed: {error}"));
-    let mut response = agent.get(&url).call().map_err(failed)?;
-    response.body_mut().with_config().limit(ANSWER_BYTES_MAX).read_to_string().map_err(failed)
+fn connect(arguments: &Status) -> Result<Connection, Failure> {
+    Connection::open(&arguments.choice, Wanted::Any, &Environment::read())
 }
 
 /// Lays the answer out: a line for each fact of this node, then the members in columns.
@@ -77,6 +74,9 @@ fn table(answer: &Value) -> String {
         ("votes", at("/manager/decision").replacen("nothing: ", "no change: ", 1)),
     ] {
         text.push_str(&format!("{label:<9} {value}\n"));
+    }
+    if let Some(reason) = answer.pointer("/node/reason").filter(|reason| !reason.is_null()) {
+        text.push_str(&format!("reason    {}\n", shown(Some(reason))));
     }
     for problem in answer.pointer("/problems").and_then(Value::as_array).into_iter().flatten() {
         text.push_str(&format!("problem   {}\n", shown(Some(problem))));
@@ -125,7 +125,7 @@ fn shown(value: Option<&Value>) -> String {
         Some(Value::Array(items)) => items.len().to_string(),
         Some(other @ (Value::Number(_) | Value::Object(_))) => other.to_string(),
     };
-    text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
+    plain(&text)
 }
 
 #[cfg(test)]

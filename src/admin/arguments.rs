@@ -1,0 +1,136 @@
+//! An operator's commands as data: their flags, and the help that lists them.
+//!
+//! Owns the shape of the arguments. Does not read the environment. Invariant: the commands that ask a node choose it by the same flags.
+
+use std::path::PathBuf;
+
+use clap::{Args, Parser, Subcommand, ValueEnum};
+
+use crate::ids::Label;
+
+const CHOICE: &str = "Without --http, --url or --cluster, this asks the fleet of QUORATE_URL. Without that variable it asks \
+    http://127.0.0.1:7380, and if nothing listens there, the one cluster that runs on this machine.";
+
+/// The command line of `npx quorate`.
+#[derive(Debug, Parser)]
+#[command(name = "quorate", version, about = "Inspect, back up and recover a quorate cluster")]
+pub(super) struct Arguments {
+    #[command(subcommand)]
+    pub(super) command: Command,
+}
+
+/// The commands.
+#[derive(Debug, Subcommand)]
+pub enum Command {
+    /// Print a new cluster secret, or a whole QUORATE_URL
+    Keygen(Keygen),
+    /// Check a QUORATE_URL from this machine: DNS, UDP both ways, packet size, secret, versions, round trips
+    Doctor(Doctor),
+    /// Show members, voters, leader, sessions and lag of a running cluster
+    #[command(after_help = CHOICE)]
+    Status(Status),
+    /// Continue the cluster from one node, when the majority of the voters is gone for good
+    #[command(after_help = CHOICE)]
+    Recover(Recover),
+    /// Write the whole state of a running cluster to a file
+    #[command(after_help = CHOICE)]
+    Backup(Backup),
+}
+
+/// The flags that choose a node.
+#[derive(Clone, Debug, Default, Args)]
+pub(super) struct Choice {
+    /// The HTTP port of a node, as IP:PORT or as a URL. It takes `recover` and `backup` from its own machine only
+    #[arg(long, value_name = "ADDRESS", value_parser = http_url, conflicts_with_all = ["url", "cluster", "node"])]
+    pub(super) http: Option<String>,
+    /// The URL of a fleet. Other users can read a command line, so prefer the environment variable [default: QUORATE_URL]
+    #[arg(long, value_name = "URL")]
+    pub(super) url: Option<String>,
+    /// The name of a cluster on this machine, or that of the fleet if its URL has none
+    #[arg(long, value_name = "NAME", alias = "rendezvous")]
+    pub(super) cluster: Option<Label>,
+    /// The name or id of the node to ask [default: a ready node, or else the one that has applied the most]
+    #[arg(long, value_name = "NAME")]
+    pub(super) node: Option<String>,
+}
+
+/// Reads `HOST:PORT` or a URL as a URL without a slash at its end.
+fn http_url(text: &str) -> Result<String, String> {
+    let rest = match text.split_once("://") {
+        None => text,
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case("http") => rest,
+        Some(_) => {
+            return Err(
+                "give IP:PORT or an http:// URL; a quorate:// URL goes after --url".to_owned()
+            );
+        }
+    };
+    Ok(format!("http://{}", rest.trim_end_matches('/')))
+}
+
+/// The flags of `keygen`.
+#[derive(Clone, Debug, Args)]
+pub struct Keygen {
+    /// Print a QUORATE_URL for these seeds: HOST[:PORT][,HOST[:PORT]]...[/CLUSTER][?option=value]
+    #[arg(long, value_name = "HOSTS", num_args = 0..=1, default_missing_value = "127.0.0.1")]
+    pub(super) url: Option<String>,
+}
+
+/// The arguments of `doctor`.
+#[derive(Clone, Debug, Args)]
+pub struct Doctor {
+    /// The URL to check [default: QUORATE_URL, or else the one cluster that runs on this machine]
+    #[arg(value_name = "URL")]
+    pub(super) url: Option<String>,
+    /// The same as a flag
+    #[arg(id = "flag", long = "url", value_name = "URL", conflicts_with = "url")]
+    pub(super) flag: Option<String>,
+    /// The name of a cluster on this machine, or that of the fleet if its URL has none
+    #[arg(long, value_name = "NAME", alias = "rendezvous")]
+    pub(super) cluster: Option<Label>,
+}
+
+/// The flags of `status`.
+#[derive(Clone, Debug, Args)]
+pub struct Status {
+    #[command(flatten)]
+    pub(super) choice: Choice,
+    /// Print the status as JSON
+    #[arg(long)]
+    pub(super) json: bool,
+    /// Refresh every two seconds, until Ctrl-C
+    #[arg(long, conflicts_with = "json")]
+    pub(super) watch: bool,
+}
+
+/// The flags of `recover`.
+#[derive(Clone, Debug, Args)]
+pub struct Recover {
+    #[command(flatten)]
+    pub(super) choice: Choice,
+}
+
+/// The arguments of `backup`.
+#[derive(Clone, Debug, Args)]
+pub struct Backup {
+    /// The file to write
+    #[arg(value_name = "FILE")]
+    pub(super) file: PathBuf,
+    #[command(flatten)]
+    pub(super) choice: Choice,
+    /// The format of the file
+    #[arg(long, value_enum, default_value_t)]
+    pub(super) format: Format,
+}
+
+/// The format of a backup. `serve --restore` reads all of them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(super) enum Format {
+    /// The whole state, for another quorate cluster
+    #[default]
+    Quorate,
+    /// An RDB file for Redis 5 and later; streams need Redis 7
+    Rdb,
+    /// An RDB file for Valkey 9, which stores expiring hash fields differently from Redis
+    Valkey,
+}

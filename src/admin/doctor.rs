@@ -1,0 +1,33 @@
+//! `quorate doctor`: checks a fleet's URL, or a cluster of this machine, from here.
+//!
+//! Owns the layout of the findings; `rendezvous` makes them. Invariant: the exit code is 1 if any check has failed.
+
+use super::arguments::Doctor;
+use super::target::{self, Environment, Target};
+use super::{Failure, answer, runtime};
+use crate::rendezvous::{OWN_ADDRESS, Verdict, examine};
+
+/// Writes one line for each check.
+pub(super) fn doctor(arguments: &Doctor) -> Result<(), Failure> {
+    let url = arguments.url.as_deref().or(arguments.flag.as_deref());
+    let Target { url, is_fleet, .. } =
+        target::find(url, arguments.cluster.as_ref(), &Environment::read())?;
+    let found = runtime()?.block_on(examine(&url));
+    let mut found = found.map_err(|error| Failure::of_meeting(&error))?;
+    // Without a URL, a process takes any free port.
+    found.retain(|it| is_fleet || it.verdict != Verdict::Good || !it.text.starts_with(OWN_ADDRESS));
+    for finding in &found {
+        let mark = match finding.verdict {
+            Verdict::Good => "ok  ",
+            Verdict::Doubtful => "warn",
+            Verdict::Bad => "FAIL",
+        };
+        answer(&format!("{mark}  {}\n", finding.text))?;
+    }
+    match found.iter().filter(|finding| finding.verdict == Verdict::Bad).count() {
+        0 => Ok(()),
+        count => {
+            Err(Failure::Fatal(format!("{count} of {} checks of {url} have failed", found.len())))
+        }
+    }
+}

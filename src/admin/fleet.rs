@@ -1,0 +1,231 @@
+//! Asks a node on its cluster port, with the cluster's secret and without joining.
+//!
+//! Owns the choice of the node; `node/operator.rs` answers. Invariants: the caller opens no session and does not gossip, so it never gets a
+//! vote; a node of release 0.2.0 sees only a handshake, because the transport opens no byte stream to it.
+
+use std::collections::BTreeSet;
+use std::io::{self, Read};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use serde_json::Value;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::runtime::Runtime;
+use tokio::time::{Instant, timeout, timeout_at};
+
+use super::target::Target;
+use super::{Failure, plain};
+use crate::membership::resolve;
+use crate::node::operator::{CALLER, GRANTED, Request, SERVICE};
+use crate::rendezvous::{lookup, visit};
+use crate::transport::{Incoming, Remote, Transport};
+use crate::tunnel::{ByteStream, Tunnels};
+
+/// How long a node may take to begin an answer, or to continue it.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+/// How long a node may take to send its status while the nodes are compared.
+const STATUS_TIME_MAX: Duration = Duration::from_secs(10);
+/// How long a command that changes nothing waits for a ready node, once another one has answered.
+const READY_WITHIN: Duration = Duration::from_secs(1);
+/// The largest status, and the longest reason for a refusal.
+pub(super) const STATUS_BYTES_MAX: u64 = 16 * 1024 * 1024;
+const REASON_BYTES_MAX: u64 = 4_096;
+/// How many addresses are dialled, and how many failures an error names.
+const ADDRESSES_MAX: usize = 1_024;
+const NAMED_MAX: usize = 3;
+
+/// Which node a command needs.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Wanted<'a> {
+    /// The one with this name or id.
+    Named(&'a str),
+    /// A ready one if there is one; others do too.
+    Any,
+    /// A ready one, or else the one that has applied the most among all that answer.
+    Newest,
+}
+
+/// A link to one node of a cluster.
+pub(super) struct Fleet {
+    pub(super) node: Remote,
+    client: Client,
+    runtime: Runtime,
+}
+
+struct Client {
+    transport: Transport,
+    tunnels: Tunnels,
+    _incoming: Incoming,
+}
+
+impl Fleet {
+    /// Dials the cluster and chooses a node.
+    pub(super) fn open(target: &Target, wanted: Wanted<'_>) -> Result<Self, Failure> {
+        let runtime = super::runtime()?;
+        let (client, node) = runtime.block_on(async {
+            let seeds = seeds(target).await?;
+            let failed = |error| Failure::of_meeting(&error);
+            let (socket, own) = lookup::socket_for(&seeds).map_err(failed)?;
+            let (transport, incoming) =
+                visit(&target.url, socket, CALLER, None).await.map_err(failed)?;
+            let tunnels = Tunnels::new(transport.clone());
+            let client = Client { transport, tunnels, _incoming: incoming };
+            let seeds = seeds.into_iter().filter(|seed| seed.is_ipv4() == own.is_ipv4());
+            match client.choose(seeds.collect(), wanted).await {
+                Ok(node) => Ok((client, node)),
+                Err(why) => {
+                    client.transport.close("done").await;
+                    let hint = match target.url.cluster {
+                        Some(_) => "",
+                        None => ". If the game names its cluster, give that name with --cluster",
+                    };
+                    Err(Failure::Fatal(format!("{}: {}{hint}", target.url, plain(&why))))
+                }
+            }
+        })?;
+        Ok(Self { node, client, runtime })
+    }
+
+    /// Gives the body of the node's answer.
+    pub(super) fn ask(&self, request: Request) -> Result<impl Read + use<'_>, Failure> {
+        let stream = self.runtime.block_on(self.client.ask(&self.node, request));
+        let stream = stream.map_err(|why| Failure::Fatal(plain(&why)))?;
+        Ok(Body { stream, runtime: &self.runtime })
+    }
+}
+
+impl Drop for Fleet {
+    fn drop(&mut self) {
+        self.runtime.block_on(self.client.transport.close("done"));
+    }
+}
+
+/// Resolves the seeds. The processes of this machine count as seeds.
+async fn seeds(target: &Target) -> Result<Vec<SocketAddr>, Failure> {
+    let names: Vec<_> = target.neighbours.iter().chain(&target.url.seeds).collect();
+    let (mut addresses, mut failures) = (Vec::new(), Vec::new());
+    for (name, found) in names.iter().zip(join_all(names.iter().map(|it| resolve(it, None))).await)
+    {
+        match found {
+            Ok(found) => addresses.extend(found),
+            Err(why) => failures.push(format!("seed {name} cannot be resolved: {why}")),
+        }
+    }
+    if addresses.is_empty() { Err(Failure::Fatal(failures.join("; "))) } else { Ok(addresses) }
+}
+
+impl Client {
+    /// Asks the seeds for their status, and then the members that they name, until the wanted node has answered.
+    async fn choose(&self, seeds: Vec<SocketAddr>, wanted: Wanted<'_>) -> Result<Remote, String> {
+        let mut dialled: BTreeSet<_> = seeds.into_iter().collect();
+        let mut asked: FuturesUnordered<_> = dialled.iter().map(|it| self.status(*it)).collect();
+        let (mut answers, mut failures, mut deadline) = (Vec::new(), Vec::new(), None);
+        loop {
+            let next = match deadline {
+                Some(deadline) => timeout_at(deadline, asked.next()).await.ok().flatten(),
+                None => asked.next().await,
+            };
+            let (node, status) = match next {
+                Some(Ok(answer)) => answer,
+                Some(Err(why)) => {
+                    failures.push(why);
+                    continue;
+                }
+                None => break,
+            };
+            let is_wanted = match wanted {
+                Wanted::Named(name) => node.name == name || node.id.to_string() == name,
+                Wanted::Any | Wanted::Newest => status["node"]["state"] == "ready",
+            };
+            if is_wanted {
+                return Ok(node);
+            }
+            if matches!(wanted, Wanted::Any) {
+                deadline.get_or_insert_with(|| Instant::now() + READY_WITHIN);
+            }
+            for address in members(&status) {
+                if dialled.len() < ADDRESSES_MAX && dialled.insert(address) {
+                    asked.push(self.status(address));
+                }
+            }
+            answers.push((progress(&status), node));
+        }
+        if let Wanted::Named(name) = wanted
+            && !answers.is_empty()
+        {
+            let names: BTreeSet<_> = answers.iter().map(|(_, node)| node.name.as_str()).collect();
+            return Err(format!(
+                "no node '{name}' answers, only {}",
+                Vec::from_iter(names).join(", ")
+            ));
+        }
+        failures.truncate(NAMED_MAX);
+        let newest = answers.into_iter().max_by_key(|(progress, node)| (*progress, node.id));
+        newest
+            .map(|(_, node)| node)
+            .ok_or_else(|| format!("no node answers: {}", failures.join("; ")))
+    }
+
+    async fn status(&self, address: SocketAddr) -> Result<(Remote, Value), String> {
+        let asking = async {
+            let reached = self.transport.reach(address).await.map_err(|error| error.to_string())?;
+            let reached = reached.ok_or_else(|| format!("no node runs at {address}"))?;
+            let node = Remote { address, ..reached.remote };
+            let (stream, mut bytes) = (self.ask(&node, Request::Status).await?, Vec::new());
+            let read = stream.take(STATUS_BYTES_MAX).read_to_end(&mut bytes).await;
+            read.map_err(|error| error.to_string())?;
+            let wrong = |error| format!("{address} did not return JSON: {error}");
+            Ok((node, serde_json::from_slice(&bytes).map_err(wrong)?))
+        };
+        let late = |_| format!("{address} sent no status within {STATUS_TIME_MAX:?}");
+        timeout(STATUS_TIME_MAX, asking).await.map_err(late)?
+    }
+
+    /// Gives the stream at the start of the body, or else why there is none.
+    async fn ask(&self, node: &Remote, request: Request) -> Result<ByteStream, String> {
+        let stream = self.tunnels.connect(node.id, &node.peer(), SERVICE).await;
+        let mut stream = stream.map_err(|error| error.to_string())?;
+        let exchange = async {
+            stream.write_all(request.line()).await?;
+            if stream.read_u8().await? == GRANTED {
+                return Ok(None);
+            }
+            let mut reason = Vec::new();
+            (&mut stream).take(REASON_BYTES_MAX).read_to_end(&mut reason).await?;
+            io::Result::Ok(Some(reason))
+        };
+        let name = &node.name;
+        match timeout(SILENCE_MAX, exchange).await {
+            Ok(Ok(None)) => Ok(stream),
+            Ok(Ok(Some(reason))) => Err(String::from_utf8_lossy(&reason).into_owned()),
+            Ok(Err(error)) => Err(format!("node {name} did not answer: {error}")),
+            Err(_) => Err(format!("node {name} did not answer within {SILENCE_MAX:?}")),
+        }
+    }
+}
+
+fn members(status: &Value) -> impl Iterator<Item = SocketAddr> {
+    let members = status["members"].as_array().into_iter().flatten();
+    members.filter_map(|member| member["address"].as_str()?.parse().ok())
+}
+
+/// How much of the cluster's history a node has; more is greater.
+fn progress(status: &Value) -> [Option<u64>; 3] {
+    let raft = &status["raft"];
+    [&status["cluster"]["epoch"], &raft["applied"], &raft["last_log"]].map(Value::as_u64)
+}
+
+/// The body of an answer, for a reader that blocks.
+struct Body<'a> {
+    stream: ByteStream,
+    runtime: &'a Runtime,
+}
+
+impl Read for Body<'_> {
+    fn read(&mut self, into: &mut [u8]) -> io::Result<usize> {
+        self.runtime.block_on(async { timeout(SILENCE_MAX, self.stream.read(into)).await? })
+    }
+}

@@ -1,0 +1,80 @@
+//! An operator's request to the HTTP port of a node.
+//!
+//! Owns its limits. Invariant: a refusal is shown in the node's own words, and none of them can move the terminal's cursor.
+
+use std::io::{self, Read};
+use std::time::Duration;
+
+use ureq::http::Response;
+use ureq::{Agent, Body};
+
+use super::{Failure, plain};
+use crate::node::operator::Request;
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(30);
+const ANSWER_BYTES_MAX: u64 = 64 * 1024;
+
+/// Gives the text of the answer. With the header of an `order` the request is a `POST`.
+///
+/// # Errors
+/// When the node does not answer, or refuses.
+pub fn ask(url: &str, order: Option<(&str, &str)>) -> Result<String, Failure> {
+    text(url, &mut granted(url, order, Some(TIMEOUT))?)
+}
+
+/// Gives the body of the answer from the port at `base`.
+pub(super) fn request(base: &str, request: Request) -> Result<impl Read + use<>, Failure> {
+    let (path, order, timeout) = match request {
+        Request::Status => ("status", None, Some(STATUS_TIMEOUT)),
+        Request::Recover => ("recover", Some(("quorate-recover", "yes")), Some(TIMEOUT)),
+        Request::Backup => ("backup", None, None),
+        Request::Rdb => ("backup?format=rdb", None, None),
+    };
+    Ok(granted(&format!("{base}/{path}"), order, timeout)?.into_body().into_reader())
+}
+
+/// Tells whether nothing listens at `base`.
+pub(super) fn is_closed(base: &str) -> bool {
+    let sent = send(&format!("{base}/healthz"), None, Some(STATUS_TIMEOUT));
+    matches!(sent, Err(ureq::Error::Io(error)) if error.kind() == io::ErrorKind::ConnectionRefused)
+}
+
+/// `timeout` is for the whole exchange. Without one, only the wait for its beginning is limited.
+fn send(
+    url: &str,
+    order: Option<(&str, &str)>,
+    timeout: Option<Duration>,
+) -> Result<Response<Body>, ureq::Error> {
+    let config =
+        Agent::config_builder().timeout_global(timeout).timeout_recv_response(Some(TIMEOUT));
+    let agent: Agent = config.proxy(None).http_status_as_error(false).build().into();
+    match order {
+        Some((name, value)) => agent.post(url).header(name, value).send_empty(),
+        None => agent.get(url).call(),
+    }
+}
+
+fn granted(
+    url: &str,
+    order: Option<(&str, &str)>,
+    timeout: Option<Duration>,
+) -> Result<Response<Body>, Failure> {
+    let mut response = send(url, order, timeout).map_err(|error| failed(url, &error))?;
+    if response.status() == 200 {
+        return Ok(response);
+    }
+    Err(Failure::Fatal(match text(url, &mut response)?.trim() {
+        "" => format!("{url}: {}", response.status()),
+        reason => plain(reason),
+    }))
+}
+
+fn text(url: &str, response: &mut Response<Body>) -> Result<String, Failure> {
+    let limited = response.body_mut().with_config().limit(ANSWER_BYTES_MAX);
+    limited.read_to_string().map_err(|error| failed(url, &error))
+}
+
+fn failed(url: &str, error: &ureq::Error) -> Failure {
+    Failure::Fatal(format!("request to {url} failed: {error}"))
+}

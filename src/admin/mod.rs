@@ -1,0 +1,132 @@
+//! An operator's commands: `status`, `doctor`, `keygen`, `backup` and `recover`.
+//!
+//! Owns them for both the `quorate` program and `npx quorate`. Starts no node. Invariant: wrong usage is [`Failure::Usage`], whatever
+//! else goes wrong is [`Failure::Fatal`], and each is one line on standard error.
+
+mod arguments;
+mod backup;
+mod connection;
+mod doctor;
+mod fleet;
+pub mod http;
+mod recover;
+mod status;
+mod target;
+#[cfg(test)]
+mod tests;
+
+use std::io::{self, Write};
+
+use clap::Parser;
+
+pub use self::arguments::{Backup, Command, Doctor, Keygen, Recover, Status};
+use crate::node::StartError;
+use crate::node::config::Url;
+use crate::rendezvous;
+use crate::transport::Secret;
+
+/// Why a command ends without having done what was asked.
+#[derive(Debug)]
+pub enum Failure {
+    /// The user must change a flag or a file, or free an address. Exit code 2.
+    Usage(String),
+    /// The usage was right, but the command failed or the node stopped. Exit code 1.
+    Fatal(String),
+}
+
+impl Failure {
+    /// Classifies an error of a node's start.
+    #[must_use]
+    pub fn of_node(error: &StartError) -> Self {
+        let text = error.to_string();
+        if error.is_configuration() { Self::Usage(text) } else { Self::Fatal(text) }
+    }
+
+    /// Classifies an error of a start by rendezvous or by URL.
+    #[must_use]
+    pub fn of_meeting(error: &rendezvous::Error) -> Self {
+        let text = error.to_string();
+        if error.is_configuration() { Self::Usage(text) } else { Self::Fatal(text) }
+    }
+
+    /// Writes the failure to standard error, and gives the exit code.
+    #[must_use]
+    pub fn report(&self) -> u8 {
+        // When standard error is closed, the exit code still tells.
+        drop(writeln!(io::stderr().lock(), "quorate: {}", self.text()));
+        if matches!(self, Self::Usage(_)) { 2 } else { 1 }
+    }
+
+    fn text(&self) -> &str {
+        let (Self::Usage(text) | Self::Fatal(text)) = self;
+        text
+    }
+}
+
+impl Command {
+    /// Runs the command, and writes its answer to standard output. Blocks, so it must not be called on a Tokio runtime.
+    ///
+    /// # Errors
+    /// When the command has not done what was asked.
+    pub fn run(&self) -> Result<(), Failure> {
+        match self {
+            Self::Keygen(flags) => answer(&keygen(flags.url.as_deref())?),
+            Self::Doctor(flags) => doctor::doctor(flags),
+            Self::Status(flags) if flags.watch => status::watch(flags),
+            Self::Status(flags) => answer(&status::status(flags)?),
+            Self::Recover(flags) => answer(&recover::recover(flags)?),
+            Self::Backup(flags) => answer(&backup::backup(flags)?),
+        }
+    }
+}
+
+/// Runs a command line that may have only these commands, and gives the exit code. `words` has no program name.
+#[must_use]
+pub fn main(words: Vec<String>) -> u8 {
+    match arguments::Arguments::try_parse_from(["quorate".to_owned()].into_iter().chain(words)) {
+        Ok(arguments) => arguments.command.run().map_or_else(|failure| failure.report(), |()| 0),
+        Err(error) => {
+            // The help and the version come this way too. When the output is closed, the exit code still tells.
+            drop(error.print());
+            if error.use_stderr() { 2 } else { 0 }
+        }
+    }
+}
+
+/// Makes a new cluster secret.
+///
+/// # Errors
+/// When the system gives no random bytes.
+pub fn new_secret() -> Result<Secret, Failure> {
+    crate::node::random().map(Secret::generate).map_err(|error| Failure::of_node(&error))
+}
+
+/// Gives a new cluster secret as 64 hexadecimal digits and a line end. With `hosts`, a URL that has it.
+fn keygen(hosts: Option<&str>) -> Result<String, Failure> {
+    let secret = new_secret()?.to_text();
+    let Some(hosts) = hosts else { return Ok(format!("{secret}\n")) };
+    let url = format!("quorate://{secret}@{hosts}\n");
+    url.parse::<Url>().map(|_| url).map_err(|error| Failure::Usage(error.to_string()))
+}
+
+/// Writes an answer to standard output.
+///
+/// # Errors
+/// When that is closed.
+pub fn answer(text: &str) -> Result<(), Failure> {
+    let mut out = io::stdout().lock();
+    let written = out.write_all(text.as_bytes()).and_then(|()| out.flush());
+    written.map_err(|error| Failure::Fatal(format!("cannot write to standard output: {error}")))
+}
+
+/// Replaces the characters that control a terminal.
+#[must_use]
+pub fn plain(text: &str) -> String {
+    text.chars().map(|c| if c.is_control() { '?' } else { c }).collect()
+}
+
+/// Makes a runtime whose worker keeps links alive while the calling thread blocks.
+fn runtime() -> Result<tokio::runtime::Runtime, Failure> {
+    let built = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    built.map_err(|error| Failure::Fatal(format!("cannot start the runtime: {error}")))
+}

@@ -1,0 +1,209 @@
+//! The commands against embedded nodes that have no HTTP port.
+//!
+//! Owns how they find a cluster and choose a node. Invariant: each test has a folder and ports of its own.
+
+use std::net::{SocketAddr, UdpSocket};
+use std::time::Duration;
+
+use bytes::Bytes;
+use clap::Parser;
+use serde_json::Value;
+use tokio::runtime::Runtime;
+
+use super::arguments::{Arguments, Choice};
+use super::connection::Connection;
+use super::fleet::Wanted;
+use super::target::Environment;
+use super::{Command, Failure, backup, keygen, recover, runtime};
+use crate::adapters::Ports;
+use crate::command::{self, Reply};
+use crate::node::config::Url;
+use crate::node::operator::Request;
+use crate::node::status::State;
+use crate::node::{Config, Node};
+use crate::rendezvous::Options;
+use crate::transport::Secret;
+
+/// One machine with its nodes.
+struct Machine {
+    runtime: Runtime,
+    environment: Environment,
+    folder: tempfile::TempDir,
+    /// Bound and not listening, so that it refuses connections and no other program gets its port.
+    _closed: tokio::net::TcpSocket,
+}
+
+impl Machine {
+    fn new() -> Self {
+        let (folder, closed) =
+            (tempfile::tempdir().unwrap(), tokio::net::TcpSocket::new_v4().unwrap());
+        closed.bind(any_port()).unwrap();
+        let http = format!("http://{}", closed.local_addr().unwrap());
+        let environment = Environment { url: None, folder: folder.path().join("meet"), http };
+        Self { runtime: runtime().unwrap(), environment, folder, _closed: closed }
+    }
+
+    fn start(&self, cluster: &str, name: &str, options: Options) -> Node {
+        let mut config = Config::default();
+        config.node.name = Some(name.parse().unwrap());
+        self.runtime
+            .block_on(options.folder(&self.environment.folder).start(cluster, config))
+            .unwrap()
+    }
+
+    fn run(&self, node: &Node, words: &[&str]) -> Reply {
+        let words: Vec<_> = words.iter().map(|word| Bytes::from((*word).to_owned())).collect();
+        self.runtime.block_on(node.command(command::Command::parse(&words).unwrap())).unwrap()
+    }
+
+    fn until(&self, holds: impl Fn() -> bool) {
+        let wait = async {
+            while !holds() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        self.runtime
+            .block_on(async { tokio::time::timeout(Duration::from_secs(60), wait).await })
+            .unwrap();
+    }
+
+    fn connect(&self, flags: &str, wanted: Wanted<'_>) -> Result<Connection, Failure> {
+        Connection::open(&choice(flags), wanted, &self.environment)
+    }
+
+    fn status(&self, flags: &str) -> Value {
+        self.connect(flags, Wanted::Any).unwrap().json(Request::Status).unwrap()
+    }
+
+    fn refusal(&self, flags: &str) -> String {
+        self.connect(flags, Wanted::Any).map(drop).unwrap_err().text().to_owned()
+    }
+}
+
+fn any_port() -> SocketAddr {
+    SocketAddr::from(([127, 0, 0, 1], 0))
+}
+
+fn parse(line: &str) -> Result<Command, clap::Error> {
+    Arguments::try_parse_from(format!("quorate {line}").split_whitespace()).map(|it| it.command)
+}
+
+fn choice(flags: &str) -> Choice {
+    let Ok(Command::Status(status)) = parse(&format!("status {flags}")) else { panic!("{flags}") };
+    status.choice
+}
+
+#[test]
+fn keygen_makes_a_secret_that_a_node_takes_and_never_the_same() {
+    let (one, other) = (keygen(None).unwrap(), keygen(None).unwrap());
+    assert!(one.len() == 65 && one.ends_with('\n') && one != other);
+    assert!(Secret::from_text(&one).is_ok());
+    assert!(
+        keygen(Some("a,b/game")).unwrap().parse::<Url>().is_ok() && keygen(Some("a b")).is_err()
+    );
+}
+
+#[test]
+fn http_flag_takes_an_address_or_a_url_and_no_other_choice() {
+    for form in ["127.0.0.1:1", "http://127.0.0.1:1", "http://127.0.0.1:1/"] {
+        assert_eq!(choice(&format!("--http {form}")).http.unwrap(), "http://127.0.0.1:1");
+    }
+    for wrong in
+        ["status --http https://a", "recover --http a:1 --cluster b", "backup f --cluster A!"]
+    {
+        assert_eq!(parse(wrong).unwrap_err().exit_code(), 2, "{wrong}");
+    }
+}
+
+#[test]
+fn cluster_of_this_machine_is_found_by_its_name_and_gets_no_member() {
+    let mut machine = Machine::new();
+    assert!(machine.refusal("").contains("no cluster runs in"));
+    assert!(!machine.environment.folder.exists());
+    let nodes = ["a", "b"].map(|name| machine.start("chess", name, Options::default()));
+    assert_eq!(machine.status("")["cluster"]["id"], "chess");
+    let other = machine.start("go", "c", Options::default());
+    assert!(machine.refusal("").ends_with("--cluster: chess, go"));
+    assert!(machine.refusal("--cluster poker").contains("only chess, go"));
+    assert!(machine.refusal("--cluster chess --node c").ends_with("only a, b"));
+    for name in ["a", "b"] {
+        let status = machine.status(&format!("--cluster chess --node {name}"));
+        assert_eq!(status["node"]["name"], name);
+        assert_eq!(
+            (status["members"].as_array().unwrap().len(), &status["sessions"]),
+            (2, &2.into())
+        );
+    }
+
+    machine.runtime.block_on(Ports::default().http(any_port()).open(&other)).unwrap();
+    machine.environment.http = format!("http://{}", other.http_address().unwrap());
+    assert_eq!(machine.status("")["node"]["name"], "c", "the default HTTP port goes first");
+    drop(nodes);
+}
+
+#[test]
+fn fleet_is_found_by_its_url_and_backed_up() {
+    let (mut machine, elsewhere) = (Machine::new(), Machine::new());
+    let seed = UdpSocket::bind(any_port()).unwrap().local_addr().unwrap();
+    let url = keygen(Some(&seed.to_string())).unwrap().trim().to_owned();
+    let node = machine.start("chess", "a", Options::default().url(url.parse().unwrap()));
+    // Larger than the window of a byte stream.
+    let value: String = (0..40_000).map(|number| format!("{number:x}")).collect();
+    machine.run(&node, &["SET", "k", &value]);
+    assert!(machine.refusal("--cluster chess").contains("set QUORATE_URL"));
+    machine.environment.url = Some(url.clone());
+    assert_eq!(machine.status("")["cluster"]["id"], "chess", "the name is known on this machine");
+
+    let url = url.replace(&seed.to_string(), &node.address().to_string());
+    assert!(elsewhere.refusal(&format!("--url {url}")).contains("--cluster"));
+    let stranger = keygen(Some(&format!("{}/chess", node.address()))).unwrap();
+    assert!(elsewhere.refusal(&format!("--url {stranger}")).contains("no node answers"));
+    let connection =
+        elsewhere.connect(&format!("--url {url} --cluster chess"), Wanted::Any).unwrap();
+    for format in ["quorate", "rdb"] {
+        let file = elsewhere.folder.path().join(format);
+        let line = format!("backup {} --format {format}", file.display());
+        let Ok(Command::Backup(flags)) = parse(&line) else { panic!("{line}") };
+        assert!(backup::write(&connection, &flags).unwrap().contains("verified"));
+        let mut config = Config::default();
+        (config.node.restore, config.node.lock_dir) =
+            (Some(file), Some(elsewhere.folder.path().into()));
+        let restored = elsewhere.runtime.block_on(Node::start(config)).unwrap();
+        elsewhere.runtime.block_on(restored.ready());
+        assert_eq!(elsewhere.run(&restored, &["GET", "k"]), Reply::Bulk(value.clone().into()));
+    }
+}
+
+#[test]
+fn halted_fleet_shows_its_status_and_is_recovered() {
+    let secret = Secret::generate([7; 32]);
+    // Each has a lock folder of its own, so nothing proves a death.
+    let start = |machine: &Machine, name: &str, seed: Option<&Node>| {
+        let mut config = Config::default();
+        config.cluster.secret = Some(secret.clone());
+        (config.node.name, config.node.host) = (name.parse().ok(), Some(name.to_owned()));
+        config.node.lock_dir = Some(machine.folder.path().to_owned());
+        config.node.seeds.extend(seed.map(|seed| seed.address().to_string()));
+        let node = machine.runtime.block_on(Node::start(config)).unwrap();
+        machine.runtime.block_on(node.ready());
+        node
+    };
+    let (here, lost) = (Machine::new(), [Machine::new(), Machine::new()]);
+    let survivor = start(&here, "a", None);
+    let others = [start(&lost[0], "b", Some(&survivor)), start(&lost[1], "c", Some(&survivor))];
+    here.until(|| survivor.status().voters.len() == 3);
+    here.run(&survivor, &["SET", "k", "v"]);
+    let flags = format!("--url quorate://{}@{}", secret.to_text(), survivor.address());
+    let refused = recover::carry_out(&here.connect(&flags, Wanted::Newest).unwrap()).unwrap_err();
+    assert!(refused.text().contains("nothing is to be recovered"), "{refused:?}");
+
+    // This ends their runtimes.
+    let folders = lost.map(|machine| machine.folder);
+    here.until(|| survivor.status().node.state == State::Halted);
+    assert_eq!(here.status(&flags)["node"]["state"], "halted");
+    let text = recover::carry_out(&here.connect(&flags, Wanted::Newest).unwrap()).unwrap();
+    assert!(text.contains("epoch 2") && text.contains("node a at"), "{text}");
+    here.until(|| survivor.status().node.state == State::Ready);
+    assert_eq!(here.run(&survivor, &["GET", "k"]), Reply::Bulk("v".into()));
+    drop((others, folders));
+}

@@ -1,0 +1,156 @@
+//! Answers an operator's commands on the cluster port, so that a node needs no HTTP port for them.
+//!
+//! ```text
+//! request: one line of text          answer: 0 and the body, or 1 and the reason for a refusal; then the end of the stream
+//! ```
+//!
+//! Owns that exchange, on a byte stream. The caller has the cluster's secret and is no member. Invariant: it needs no leader and no
+//! session, so it also works while the cluster is halted.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
+use tokio::sync::{Semaphore, mpsc};
+use tokio::time::timeout;
+
+use super::Node;
+use crate::consensus::Recovered;
+use crate::tunnel::{ByteStream, Listener};
+
+/// The service of byte streams on which every node answers.
+pub(crate) const SERVICE: &[u8] = b"quorate.operator";
+/// The name in a caller's hello. No node can have it, because it is not a label.
+pub(crate) const CALLER: &str = "(operator)";
+/// The first byte of an answer.
+pub(crate) const GRANTED: u8 = 0;
+const REFUSED: u8 = 1;
+
+/// The longest request.
+const REQUEST_MAX: u64 = 64;
+/// How many requests are answered at once. Further ones wait.
+const CALLERS_MAX: usize = 16;
+/// How long a caller may take to send its request, or to read one piece of the answer.
+const SILENCE_MAX: Duration = Duration::from_secs(30);
+
+/// What an operator asks of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Request {
+    /// The status as JSON.
+    Status,
+    /// A recovery; the answer is JSON.
+    Recover,
+    /// The bytes of a backup.
+    Backup,
+    /// The bytes of an RDB file.
+    Rdb,
+}
+
+impl Request {
+    /// Gives the request as it is sent. These lines never change.
+    pub(crate) const fn line(self) -> &'static [u8] {
+        match self {
+            Self::Status => b"status\n",
+            Self::Recover => b"recover\n",
+            Self::Backup => b"backup\n",
+            Self::Rdb => b"backup rdb\n",
+        }
+    }
+
+    fn read(line: &[u8]) -> Option<Self> {
+        let all = [Self::Status, Self::Recover, Self::Backup, Self::Rdb];
+        all.into_iter().find(|request| request.line() == line)
+    }
+}
+
+enum Body {
+    Text(String),
+    Pieces(mpsc::Receiver<Bytes>),
+}
+
+/// Describes a recovery, as `POST /recover` and the cluster port answer it.
+pub(crate) fn describe(recovered: &Recovered) -> Value {
+    let Recovered { before, formation, last, voters } = recovered;
+    json!({
+        "epoch": formation.epoch,
+        "formation": formation.to_string(),
+        "before": before.to_string(),
+        "last": last,
+        "voters": voters,
+        "lost": "writes that the other voters had acknowledged and this node had not received",
+    })
+}
+
+/// Answers operators until the node leaves or stops.
+pub(super) fn start(node: &Node) {
+    let listener = node.listen(SERVICE).expect("a new node has no services");
+    tokio::spawn(accept(node.clone(), listener));
+}
+
+async fn accept(node: Node, mut listener: Listener) {
+    let permits = Arc::new(Semaphore::new(CALLERS_MAX));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await
+        && let Some(stream) = listener.accept().await
+    {
+        let node = node.clone();
+        tokio::spawn(async move {
+            if let Err(error) = answer(&node, stream).await {
+                tracing::debug!(%error, "an operator's command did not get its whole answer");
+            }
+            drop(permit);
+        });
+    }
+}
+
+async fn answer(node: &Node, mut stream: ByteStream) -> io::Result<()> {
+    let mut line = Vec::new();
+    let mut reader = BufReader::new((&mut stream).take(REQUEST_MAX));
+    timeout(SILENCE_MAX, reader.read_until(b'\n', &mut line)).await??;
+    let (verdict, body) = match carry_out(node, Request::read(&line)).await {
+        Ok(body) => (GRANTED, body),
+        Err(reason) => (REFUSED, Body::Text(reason)),
+    };
+    send(&mut stream, &[verdict]).await?;
+    match body {
+        Body::Text(text) => send(&mut stream, text.as_bytes()).await,
+        Body::Pieces(mut pieces) => {
+            while let Some(piece) = pieces.recv().await {
+                send(&mut stream, &piece).await?;
+            }
+            Ok(())
+        }
+    }
+}
+
+async fn carry_out(node: &Node, request: Option<Request>) -> Result<Body, String> {
+    let pieces = match request {
+        Some(Request::Status) => {
+            return serde_json::to_string(&node.status())
+                .map(Body::Text)
+                .map_err(|it| it.to_string());
+        }
+        Some(Request::Recover) => {
+            let recovered = node.recover().await.map_err(|refusal| refusal.to_string())?;
+            return Ok(Body::Text(describe(&recovered).to_string()));
+        }
+        Some(Request::Backup) => node.backup().await,
+        Some(Request::Rdb) => node.backup_for_redis().await,
+        None => {
+            let release = env!("CARGO_PKG_VERSION");
+            return Err(format!(
+                "this node runs quorate {release}, which does not have that command"
+            ));
+        }
+    };
+    pieces.map(Body::Pieces).map_err(|error| error.to_string())
+}
+
+async fn send(stream: &mut ByteStream, mut bytes: &[u8]) -> io::Result<()> {
+    while !bytes.is_empty() {
+        timeout(SILENCE_MAX, stream.write_buf(&mut bytes)).await??;
+    }
+    Ok(())
+}

@@ -1,0 +1,59 @@
+//! Finds the clusters that run on this machine, for a command that is not one of their members.
+//!
+//! Owns the reading of their folders. Does not dial. Invariant: it creates, changes and removes no file.
+
+use std::net::{SocketAddr, UdpSocket};
+use std::path::{Path, PathBuf};
+
+use super::place::MeetingPlace;
+use super::{Error, address};
+use crate::ids::Label;
+use crate::transport::Secret;
+
+/// A cluster with living processes of this user on this machine.
+#[derive(Debug)]
+pub(crate) struct Running {
+    pub(crate) name: Label,
+    pub(crate) key: Key,
+    /// The cluster ports of those processes; there is at least one.
+    pub(crate) addresses: Vec<SocketAddr>,
+}
+
+/// What the folder of a cluster tells about its secret.
+#[derive(Debug)]
+pub(crate) enum Key {
+    /// The secret itself, which the processes have made.
+    Secret(Secret),
+    /// The tag of the secret in its URL.
+    Tag(String),
+    /// Nothing: the processes were given a secret or certificates.
+    Unknown,
+}
+
+/// Lists the clusters in `folder` that have living processes, by name. A cluster whose folder cannot be read is left out.
+pub(crate) fn running(folder: &Path) -> Vec<Running> {
+    let entries = std::fs::read_dir(folder).into_iter().flatten().flatten();
+    let mut paths: Vec<PathBuf> = entries.map(|entry| entry.path()).collect();
+    paths.sort();
+    let folders = paths.iter().filter(|path| path.is_dir());
+    folders.filter_map(|path| read(folder, path.file_name()?.to_str()?)).collect()
+}
+
+fn read(outer: &Path, folder: &str) -> Option<Running> {
+    let (name, tag) =
+        folder.split_once('.').map_or((folder, None), |(name, tag)| (name, Some(tag)));
+    let name = name.parse().ok()?;
+    let place = MeetingPlace::open(outer, folder).ok()?;
+    let key = match tag {
+        Some(tag) => Key::Tag(tag.to_owned()),
+        None => place.secret().ok()?.map_or(Key::Unknown, Key::Secret),
+    };
+    let addresses = place.addresses().ok()?;
+    (!addresses.is_empty()).then_some(Running { name, key, addresses })
+}
+
+/// Binds any free UDP port, on the address by which this machine reaches `seeds`.
+pub(crate) fn socket_for(seeds: &[SocketAddr]) -> Result<(UdpSocket, SocketAddr), Error> {
+    let own = address::choose(seeds).map_err(Error::Address)?;
+    address::bind(SocketAddr::new(own.ip(), 0))
+}
