@@ -102,4 +102,6 @@ mod manual {
     struct Messages;
     #[doc = include_str!("../docs/claims.md")]
     struct Claims;
+    #[doc = include_str!("../docs/ports.md")]
+    struct Ports;
 }

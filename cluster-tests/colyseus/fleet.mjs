@@ -201,16 +201,12 @@ async function staysHalted() {
   for (const { node } of await statuses()) assert.match(`${node.state}: ${node.reason}`, /^halted: .*recover/s);
 }
 
-/** The remedy of docs/fleet.md for a fleet without an HTTP port: one more node, and `quorate recover` beside it. */
+/** The remedy of docs/fleet.md. */
 async function recover() {
   const [machine] = machines();
   const env = { PATH: process.env.PATH, TMPDIR: machine.temporary, QUORATE_URL: url };
-  const quorate = (word) => promisify(execFile)("env", [...machine.enter, process.env.QUORATE_BIN, word], { env });
-  const served = quorate("serve");
-  await Promise.race([served, eventually(() => quorate("recover"))]);
+  await eventually(() => promisify(execFile)("env", [...machine.enter, process.env.QUORATE_BIN, "recover"], { env }));
   await eventually(() => games[0].ask("query", {}));
-  served.child.kill("SIGTERM");
-  note((await served).stderr);
   await settle();
 }
 
