@@ -5,8 +5,10 @@
 
 import type { EventEmitter } from "node:events";
 import type { Duplex } from "node:stream";
+import type { PortOption, Ports } from "./lib/ports";
 
 export * from "./lib/driver";
+export type { PortOption, Ports, RequestHandler } from "./lib/ports";
 
 /** How a node finds its cluster and what it is called. Without any option it joins the fleet of `QUORATE_URL`, or else meets the other processes of this user on this machine. */
 export interface NodeOptions {
@@ -44,6 +46,10 @@ export interface NodeOptions {
   keepStateMs?: number;
   /** A cluster of one that nobody joins, for tests. */
   alone?: boolean;
+  /** Opens the page, health checks and metrics; `true` is `127.0.0.1:7380`. The processes of a machine may name the same port. */
+  http?: PortOption;
+  /** Opens the Redis port for other programs in the same way; `true` is `127.0.0.1:6379`. Clients in this process use `ports.ioredis()`. */
+  redis?: PortOption;
   /** The text of a configuration file (TOML); the options above go before it. */
   config?: string;
 }
@@ -83,6 +89,8 @@ export interface ClusterPresence extends Leaderboard {}
 export declare class ClusterPresence {
   /** Returns at once; calls wait until the node is ready. All presences with the same options share one node. */
   constructor(options?: NodeOptions);
+  /** The page for the game's own server, and options for Redis clients. */
+  readonly ports: Ports;
   /** The callbacks of this process by topic. */
   subscriptions: EventEmitter;
   /** What the driver shares with this presence; not for programs. */
@@ -219,6 +227,8 @@ export declare class Node implements Commands {
   constructor(options?: NodeOptions | ClusterPresence);
   /** Starts a node and gives it when it is ready. */
   static start(options?: NodeOptions | ClusterPresence): Promise<Node>;
+  /** The page for the game's own server, and options for Redis clients. */
+  readonly ports: Ports;
   ready(): Promise<void>;
   /** What `/status` of a node says: ids, members, voters, leader, lanes. */
   status(): Promise<any>;

@@ -7,6 +7,7 @@ const { EventEmitter } = require("node:events");
 const { ask, claim, data, follow } = require("./claim.cjs");
 const { BOUND, BUFFERS, Handle, word } = require("./handle.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
+const { Ports } = require("./ports.cjs");
 const { ClusterPresence } = require("./presence.cjs");
 const { openAlone } = require("./shared.cjs");
 const { ByteStream } = require("./stream.cjs");
@@ -215,6 +216,11 @@ class Node extends Commands {
   /** The same commands, whose writes are gone on all nodes as soon as this process is. */
   get bound() {
     return new Commands(this.handle, this.manner | BOUND);
+  }
+
+  /** The page for the game's own server, and options for Redis clients. */
+  get ports() {
+    return new Ports(this.handle.shared);
   }
 
   /** The same commands, whose replies are buffers in place of strings. */

@@ -8,6 +8,7 @@ const { EventEmitter } = require("node:events");
 const { isOutage } = require("./bookkeeping.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { Lobby, LOBBY } = require("./lobby.cjs");
+const { Ports } = require("./ports.cjs");
 const { open } = require("./shared.cjs");
 
 /** The hash in which Colyseus counts the rooms of each process, and how those begin in which it counts joins under way. */
@@ -64,6 +65,11 @@ class ClusterPresence extends Leaderboard {
     else this.subscriptions.removeAllListeners(topic);
     if (this.subscriptions.listenerCount(topic) === 0) await this.handle.unsubscribe(topic);
     return this;
+  }
+
+  /** The page for the game's own server, and options for Redis clients. */
+  get ports() {
+    return new Ports(this.handle.shared);
   }
 
   async channels(pattern = "*") {

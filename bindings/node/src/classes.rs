@@ -13,6 +13,7 @@ use napi::{Env, Error, Result, Status};
 use napi_derive::napi;
 use parking_lot::Mutex;
 use quorate::Node;
+use quorate::adapters::Ports;
 use quorate::pubsub::Kind;
 use tokio::sync::{Semaphore, mpsc, watch};
 use tokio::task::AbortHandle;
@@ -55,6 +56,7 @@ pub(crate) fn started<T>(built: std::io::Result<T>) -> Result<T> {
 #[napi]
 pub struct NativeNode {
     pub(crate) port: Arc<Port>,
+    pub(crate) ports: crate::ports::State,
     pub(crate) claims: Claims,
     pub(crate) streams: Arc<Streams>,
     limits: Limits,
@@ -77,14 +79,15 @@ impl NativeNode {
     /// When an option is unknown or wrong.
     #[napi(constructor)]
     pub fn new(options: String, wake: Function<'_, (), ()>) -> Result<Self> {
-        let (config, way) = options::read(&options).map_err(|failure| thrown(&failure))?;
+        let (config, way, ports) = options::read(&options).map_err(|failure| thrown(&failure))?;
         let limits = Limits::of(&config.cluster.shared());
         let port = Arc::new(Port::new(&wake)?);
         let (tell, stage) = watch::channel(Stage::Starting);
-        started(runtime())?.spawn(start(config, way, tell, Arc::clone(&port)));
+        started(runtime())?.spawn(start(config, way, ports.clone(), tell, Arc::clone(&port)));
+        let ports = crate::ports::State::new(&ports);
         let (asked, responders) = (Arc::default(), Mutex::default());
         let (claims, streams) = (Claims::default(), Arc::default());
-        Ok(Self { port, claims, streams, limits, stage, asked, responders })
+        Ok(Self { port, ports, claims, streams, limits, stage, asked, responders })
     }
 
     /// Takes all that waits: kind, number and value in turn.
@@ -236,7 +239,13 @@ impl NativeNode {
 }
 
 /// Starts a node and tells when it is ready, or why it never will be.
-async fn start(config: quorate::Config, way: Way, stage: watch::Sender<Stage>, port: Arc<Port>) {
+async fn start(
+    config: quorate::Config,
+    way: Way,
+    ports: Ports,
+    stage: watch::Sender<Stage>,
+    port: Arc<Port>,
+) {
     let node = match way {
         Way::Configured => {
             Node::start(config).await.map_err(|error| (error.is_configuration(), error.to_string()))
@@ -248,6 +257,10 @@ async fn start(config: quorate::Config, way: Way, stage: watch::Sender<Stage>, p
                 .await
                 .map_err(|error| (error.is_configuration(), error.to_string()))
         }
+    };
+    let node = match node {
+        Ok(node) => crate::ports::open(&ports, node).await,
+        failed => failed,
     };
     let reached = match node {
         Ok(node) => {

@@ -7,12 +7,14 @@
 mod call;
 mod claims;
 pub mod classes;
+pub mod command_line;
 mod lane;
 mod listen;
 mod listing;
 mod log;
 mod options;
 mod port;
+mod ports;
 mod runtime;
 mod streams;
 mod value;

@@ -6,6 +6,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use quorate::adapters::Ports;
 use quorate::node::config::Url;
 use quorate::transport::Secret;
 use quorate::{Config, rendezvous};
@@ -19,6 +20,8 @@ use crate::value::Failure;
 pub(crate) struct Options {
     /// The text of a configuration file, which the other options go before.
     config: Option<String>,
+    http: Option<serde_json::Value>,
+    redis: Option<serde_json::Value>,
     url: Option<String>,
     cluster: Option<String>,
     name: Option<String>,
@@ -55,12 +58,12 @@ pub(crate) enum Way {
 }
 
 /// Reads options as JSON.
-pub(crate) fn read(json: &str) -> Result<(Config, Way), Failure> {
+pub(crate) fn read(json: &str) -> Result<(Config, Way, Ports), Failure> {
     let options: Options = serde_json::from_str(json).map_err(|error| refused(&error))?;
-    let mut config = match &options.config {
-        Some(text) => Config::read(text).map_err(|error| refused(&error))?,
-        None => Config::default(),
-    };
+    let text = options.config.as_deref().unwrap_or_default();
+    let (mut config, ports) = Ports::read(text).map_err(|error| refused(&error))?;
+    let ports = crate::ports::configure(ports, options.http.as_ref(), options.redis.as_ref());
+    let ports = ports.map_err(|error| refused(&error))?;
     fill(&mut config, &options)?;
     let url = match (&options.url, options.alone) {
         (Some(_), true) => return Err(refused(&"url and alone exclude each other")),
@@ -89,7 +92,7 @@ pub(crate) fn read(json: &str) -> Result<(Config, Way), Failure> {
     let way =
         if options.alone || is_told { Way::Configured } else { Way::Together(Box::new(meeting)) };
     config.check().map_err(|error| refused(&error))?;
-    Ok((config, way))
+    Ok((config, way, ports))
 }
 
 fn fill(config: &mut Config, options: &Options) -> Result<(), Failure> {

@@ -12,6 +12,7 @@ let held;
 const own = {
   listen: (topic) => presence.subscribe(topic, (data) => received.push([topic, data])).then(() => true),
   received: () => received,
+  addresses: () => presence.ports.addresses(),
   publishMany(topics, count) {
     for (let at = 0; at < count; at += 1) presence.publish(topics[at % topics.length], at);
     return presence.handle.flush();

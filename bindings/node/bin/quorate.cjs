@@ -1,0 +1,19 @@
+#!/usr/bin/env node
+// `npx quorate`: status, doctor, keygen, backup and recover.
+// Owns: the exit code. Does not own: the commands, which the addon shares with the `quorate` program.
+"use strict";
+
+/** @returns {number} the exit code */
+function main() {
+  /** @type {{ runCommandLine?: (words: string[]) => number }} */
+  const addon = require("../lib/native.cjs");
+  if (!addon.runCommandLine) throw new Error(`these commands need the addon for ${require("../lib/platform.cjs").platform}, which is not installed`);
+  return addon.runCommandLine(process.argv.slice(2));
+}
+
+try {
+  process.exitCode = main();
+} catch (error) {
+  console.error(`quorate: ${error instanceof Error ? error.message : error}`);
+  process.exitCode = 1;
+}

@@ -1,0 +1,27 @@
+// The types of `node.ports` and `presence.ports`.
+
+import type { IncomingMessage, ServerResponse } from "node:http";
+
+/** `true` for the address in `config` or the default, a port on 127.0.0.1, or `"IP:PORT"`. `false` keeps the port closed. */
+export type PortOption = boolean | number | string;
+
+/** A request listener for `node:http`, and a middleware for Express and Connect. */
+export type RequestHandler = (request: IncomingMessage, response: ServerResponse, next?: (error?: unknown) => void) => void;
+
+/** The ways in which browsers and Redis clients reach a node. */
+export interface Ports {
+  /**
+   * Gives `ip:port` of the ports that the options `http` and `redis` have opened, or null. Another process of this machine may be the one
+   * that serves them.
+   */
+  addresses(): Promise<{ http: string | null; redis: string | null }>;
+  /**
+   * Gives a handler for the page, `/healthz`, `/readyz`, `/status` and `/metrics`. It asks for no password: mount it behind your login.
+   * `path` is for servers that do not take the mount path off `request.url`, as Express does. Other requests go to `next`, or get 404.
+   */
+  handler(options?: { path?: string }): RequestHandler;
+  /** Gives the options with which ioredis and BullMQ reach the node of this process. They need no `redis` option. */
+  ioredis(): { host: string; port: number; password: string };
+  /** The same for `createClient` of node-redis. */
+  nodeRedis(): { socket: { host: string; port: number }; password: string };
+}

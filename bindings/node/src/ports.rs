@@ -1,0 +1,123 @@
+//! The HTTP port and the Redis ports of a node, as JavaScript asks for them.
+//!
+//! Owns the options `http` and `redis`, and the calls behind `node.ports`. The crate opens and shares the ports. Invariant: a node whose
+//! ports cannot be opened leaves, and its start fails.
+
+use std::net::{Ipv4Addr, SocketAddr};
+use std::sync::{Arc, OnceLock};
+
+use napi::Result;
+use napi_derive::napi;
+use quorate::Node;
+use quorate::adapters::{Ports, PrivateRedis, http, resp};
+use serde_json::{Value as Json, json};
+
+use crate::classes::{NativeNode, started};
+use crate::value::Value;
+
+/// Lays the options `http` and `redis` over the tables of the configuration, and checks the result.
+pub(crate) fn configure(
+    mut ports: Ports,
+    http: Option<&Json>,
+    redis: Option<&Json>,
+) -> std::result::Result<Ports, String> {
+    if let Some(option) = http {
+        let config = ports.http.get_or_insert_default();
+        (config.enabled, config.listen) = read("http", option, config.listen)?;
+    }
+    if let Some(option) = redis {
+        let config = ports.resp.get_or_insert_default();
+        (config.enabled, config.listen) = read("redis", option, config.listen)?;
+    }
+    ports.check().map_err(|error| error.to_string())?;
+    Ok(ports)
+}
+
+/// Gives whether a port opens, and where.
+fn read(
+    name: &str,
+    option: &Json,
+    configured: SocketAddr,
+) -> std::result::Result<(bool, SocketAddr), String> {
+    let loopback = |port: u16| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
+    let address = match option {
+        Json::Bool(is_open) => return Ok((*is_open, configured)),
+        Json::Number(port) => port.as_u64().and_then(|port| port.try_into().ok()).map(loopback),
+        // A port from an environment variable is a string.
+        Json::String(text) => text.parse().map(loopback).or_else(|_| text.parse()).ok(),
+        Json::Null | Json::Array(_) | Json::Object(_) => None,
+    };
+    let wrong =
+        || format!("{name}: {option} is not true, false, a port up to 65535, or \"IP:PORT\"");
+    Ok((true, address.ok_or_else(wrong)?))
+}
+
+/// Opens the ports of a node that has just started. The error is that of a start: whether the configuration is wrong, and a text.
+pub(crate) async fn open(ports: &Ports, node: Node) -> std::result::Result<Node, (bool, String)> {
+    if let Err(error) = ports.open(&node).await {
+        node.leave().await;
+        return Err((true, error.to_string()));
+    }
+    Ok(node)
+}
+
+/// What `node.ports` keeps between calls.
+pub(crate) struct State {
+    /// The limits of the private Redis port.
+    limits: resp::Config,
+    handler: Arc<OnceLock<http::Handler>>,
+}
+
+impl State {
+    pub(crate) fn new(ports: &Ports) -> Self {
+        Self { limits: ports.resp.clone().unwrap_or_default(), handler: Arc::default() }
+    }
+}
+
+#[napi]
+impl NativeNode {
+    /// Gives the addresses of the HTTP port and the Redis port as JSON.
+    ///
+    /// # Errors
+    /// When there are no threads for it.
+    #[napi]
+    pub fn addresses(&self, call: u32) -> Result<()> {
+        self.with_node(call, async |node| {
+            let (http, redis) = (node.http_address(), node.redis_address());
+            Value::text(json!({ "http": http, "redis": redis }).to_string())
+        })
+    }
+
+    /// Answers a `GET` request to the page. Gives the status and the headers as JSON, and the body.
+    ///
+    /// # Errors
+    /// When there are no threads for it.
+    #[napi]
+    pub fn http_get(&self, call: u32, path: String) -> Result<()> {
+        let handler = Arc::clone(&self.ports.handler);
+        self.with_node(call, async move |node| {
+            let answer = handler.get_or_init(|| http::Handler::new(&node)).get(&path).await;
+            let head = json!({ "status": answer.status, "headers": answer.headers });
+            Value::Array(vec![Value::text(head.to_string()), Value::Bytes(answer.body)])
+        })
+    }
+
+    /// Opens a Redis port for the clients of this process, and gives its host, port and password as JSON at once. `call` ends when the
+    /// port closes.
+    ///
+    /// # Errors
+    /// When the system gives no port.
+    #[napi]
+    pub fn open_private_redis(&self, call: u32) -> Result<String> {
+        let (private, limits) = (started(PrivateRedis::bind())?, self.ports.limits.clone());
+        let (host, port) = (private.address().ip(), private.address().port());
+        let login = json!({ "host": host, "port": port, "password": private.password() });
+        self.with_node(call, async move |node| {
+            if let Err(error) = private.serve(node, limits).await {
+                tracing::error!(%error, "cannot serve the Redis clients of this process");
+            }
+            Value::Null
+        })?;
+        Ok(login.to_string())
+    }
+}
