@@ -102,6 +102,4 @@ mod manual {
     struct Messages;
     #[doc = include_str!("../docs/claims.md")]
     struct Claims;
-    #[doc = include_str!("../docs/ports.md")]
-    struct Ports;
 }

@@ -73,7 +73,7 @@ impl<'de> Deserialize<'de> for Unread {
     fn deserialize<D: Deserializer<'de>>(input: D) -> Result<Self, D::Error> {
         if Option::<IgnoredAny>::deserialize(input)?.is_some() {
             tracing::warn!(
-                "a table [resp] or [http] has no effect in a `Config`; read the file with `adapters::Ports::read` to open the ports"
+                "a table [resp] or [http] has no effect in a `Config`; give the file to `Node::builder().config_file(..)` to open the ports"
             );
         }
         Ok(Self)
