@@ -2,6 +2,7 @@
 // Owns: which Colyseus is used. Does not own: anything behind the names.
 "use strict";
 
+require("./lib/bundle.cjs");
 const [core, schema, about] = ["@colyseus/core", "@colyseus/schema", "@colyseus/core/package.json"].map((name) => require(name));
 const { attach, movable, save } = require("./lib/colyseus/index.cjs").make(core, schema, about.version);
 

@@ -1,5 +1,6 @@
 // `quorate/colyseus` for ESM.
 // Owns: which Colyseus is used. Does not own: anything behind the names.
+import "./lib/bundle.cjs";
 import { createRequire } from "node:module";
 // @ts-ignore: the game installs it
 import * as core from "@colyseus/core";

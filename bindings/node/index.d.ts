@@ -6,9 +6,11 @@
 import type { EventEmitter } from "node:events";
 import type { Duplex } from "node:stream";
 import type { PortOption, Ports } from "./lib/ports";
+import type { Status } from "./lib/status";
 
 export * from "./lib/driver";
 export type { PortOption, Ports, RequestHandler } from "./lib/ports";
+export * from "./lib/status";
 
 /** How a node finds its cluster and what it is called. Without any option it joins the fleet of `QUORATE_URL`, or else meets the other processes of this user on this machine. */
 export interface NodeOptions {
@@ -44,6 +46,11 @@ export interface NodeOptions {
    * the next one takes it over. Default ten minutes; 0: never.
    */
   keepStateMs?: number;
+  /**
+   * Under a test runner, use a cluster that only this test process and its children share, even if a URL is set. Default true if
+   * nothing names a cluster, else false.
+   */
+  isolateTests?: boolean;
   /** A cluster of one that nobody joins, for tests. */
   alone?: boolean;
   /** Opens the page, health checks and metrics; `true` is `127.0.0.1:7380`. The processes of a machine may name the same port. */
@@ -174,7 +181,7 @@ export interface Commands<T = string> extends Leaderboard<T> {
 
 /** What a node tells its program. */
 export interface NodeEvents {
-  /** This process was silent for too long: what it had bound is gone, for the moment. */
+  /** This process was silent or hung for too long: what it had bound is gone, for the moment. */
   sessionLost: { session: string };
   /** What it had bound is back, but for `lost` pieces whose place others have taken. */
   sessionRenewed: { old: string; session: string; restored: number; lost: number };
@@ -231,7 +238,7 @@ export declare class Node implements Commands {
   readonly ports: Ports;
   ready(): Promise<void>;
   /** What `/status` of a node says: ids, members, voters, leader, lanes. */
-  status(): Promise<any>;
+  status(): Promise<Status>;
   /** Ends what is under way, hands over and leaves. Takes up to three seconds. */
   leave(): Promise<void>;
   on<E extends keyof NodeEvents>(event: E, listener: (details: NodeEvents[E]) => void): this;

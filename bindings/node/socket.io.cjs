@@ -3,6 +3,7 @@
 // Invariant: a wrong option or setting throws from `createAdapter`.
 "use strict";
 
+require("./lib/bundle.cjs");
 const { QuorateAdapter } = require("./lib/socket.io/adapter.cjs");
 const { QuorateError } = require("./lib/error.cjs");
 const { Fleet } = require("./lib/socket.io/fleet.cjs");

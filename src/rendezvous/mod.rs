@@ -129,11 +129,12 @@ pub struct Options {
     folder: Option<PathBuf>,
     keep_state: Duration,
     url: Option<Url>,
+    is_local: bool,
 }
 
 impl Default for Options {
     fn default() -> Self {
-        Self { folder: None, keep_state: KEEP_STATE, url: None }
+        Self { folder: None, keep_state: KEEP_STATE, url: None, is_local: false }
     }
 }
 
@@ -161,6 +162,13 @@ impl Options {
     #[must_use]
     pub fn url(mut self, url: Url) -> Self {
         self.url = Some(url);
+        self
+    }
+
+    /// Ignores `QUORATE_URL`, so that a test cannot join the fleet that its environment names.
+    #[must_use]
+    pub const fn local(mut self) -> Self {
+        self.is_local = true;
         self
     }
 
@@ -193,8 +201,10 @@ impl Options {
         Box::pin(async move {
             let name: Label = name.parse()?;
             let folder = self.folder.clone().map_or_else(default_folder, Ok)?;
-            let url =
-                self.url.clone().map_or_else(|| Url::from_env_for(&config), |url| Ok(Some(url)));
+            let url = match &self.url {
+                None if !self.is_local => Url::from_env_for(&config),
+                url => Ok(url.clone()),
+            };
             if let Some(url) = url.map_err(StartError::Config)? {
                 config.cluster.id = name;
                 return fleet::start(&folder, &url, config, self.keep_state).await;

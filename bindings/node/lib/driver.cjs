@@ -56,6 +56,9 @@ const order = (sort) =>
 class ClusterDriver {
   /** Makes a driver on the node of `presence`, or on that which all of this process share. */
   constructor(presence) {
+    if (presence?.constructor === Object && !presence.handle) {
+      process.emitWarning("ClusterDriver takes a ClusterPresence, and ignores options: give them to the presence", "QuorateWarning");
+    }
     this.handle = presence?.handle ?? require("./shared.cjs").open();
     this.booted = false;
   }
@@ -63,6 +66,7 @@ class ClusterDriver {
   /** Resolves when the node is in sync. Colyseus 0.16 knows no `boot`: there the first calls wait instead. */
   async boot() {
     this.booted = true;
+    if (this.handle.shared?.isGone) await this.handle.rejoin();
     await this.handle.ready();
   }
 

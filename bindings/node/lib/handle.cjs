@@ -3,6 +3,7 @@
 // handle take effect in the order in which they were made, awaited or not.
 "use strict";
 
+const { checkCommand, checkMessage } = require("./arguments.cjs");
 const { Bookkeeping } = require("./bookkeeping.cjs");
 
 /** How a command is to be done: the bits of `Manner` in `src/call.rs`. */
@@ -23,14 +24,29 @@ class Handle {
   constructor(shared, hasBuffers = false) {
     this.shared = shared;
     this.isMarked = false;
+    /** Whether commands and messages are checked. A presence takes whatever Redis clients take. */
+    this.isStrict = false;
     this.number = shared.next();
-    this.lane = shared.native.lane(this.number, hasBuffers);
-    this.driverLane = undefined;
+    this.hasBuffers = hasBuffers;
+    this.connect();
     this.books = new Bookkeeping();
     this.onMessage = () => {};
     this.onLost = () => {};
+    this.topics = () => [];
     shared.handles.add(this);
     shared.lanes.set(this.number, this);
+  }
+
+  connect() {
+    this.lane = this.shared.native.lane(this.number, this.hasBuffers);
+    this.driverLane = undefined;
+  }
+
+  /** Joins the cluster again, for a server that starts after its shutdown, as it does for each suite of `@colyseus/testing`. */
+  rejoin() {
+    this.shared.restart();
+    this.isMarked = false;
+    return Promise.all([...this.shared.handles].flatMap((handle) => handle.topics().map((topic) => handle.subscribe(topic))));
   }
 
   /** Resolves when the node is in sync with its cluster and serves. */
@@ -60,6 +76,7 @@ class Handle {
   /** Does a command; arrays among its words are spread. */
   command(words, manner = PATIENT) {
     return this.shared.askWithinLimit((call) => {
+      if (this.isStrict) checkCommand(words);
       // Fake timers of a game's tests can hold `queueMicrotask` back, but no promise.
       if (this.lane.command(call, spread(words), manner) === true) Promise.resolve().then(() => this.lane.endTurn());
     });
@@ -67,12 +84,18 @@ class Handle {
 
   /** Does several commands in one step; gives what each came to. */
   transaction(commands, manner = PATIENT) {
-    const words = commands.map(spread);
-    return this.shared.askWithinLimit((call) => this.lane.transaction(call, words, manner));
+    return this.shared.askWithinLimit((call) => {
+      if (!Array.isArray(commands)) throw new TypeError("a transaction must be an array of commands");
+      if (this.isStrict) commands.forEach(checkCommand);
+      this.lane.transaction(call, commands.map(spread), manner);
+    });
   }
 
   publish(channel, payload, isCounted = false) {
-    return this.shared.askWithinLimit((call) => this.lane.publish(call, word(channel), word(payload), isCounted));
+    return this.shared.askWithinLimit((call) => {
+      if (this.isStrict) checkMessage(channel, payload);
+      this.lane.publish(call, word(channel), word(payload), isCounted);
+    });
   }
 
   subscribe(name, isPattern = false) {

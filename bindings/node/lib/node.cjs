@@ -4,6 +4,7 @@
 "use strict";
 
 const { EventEmitter } = require("node:events");
+const { checkData, checkFunction, checkMessage, checkMilliseconds, checkName, optionsOf } = require("./arguments.cjs");
 const { ask, claim, data, follow } = require("./claim.cjs");
 const { BOUND, BUFFERS, Handle, word } = require("./handle.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
@@ -58,7 +59,9 @@ class Commands extends Leaderboard {
   }
 
   /** Gives whether it was set, which is always so without `if`. */
-  async set(key, value, { ttlMs, if: condition } = {}) {
+  async set(key, value, options) {
+    const { ttlMs, if: condition } = optionsOf("set", options, "ttlMs", "if");
+    if (![undefined, "absent", "present"].includes(condition)) throw new TypeError(`'if' must be "absent" or "present", not ${condition}`);
     const words = ["SET", key, value];
     if (ttlMs !== undefined) words.push("PX", ttlMs);
     if (condition !== undefined) words.push(condition === "absent" ? "NX" : "XX");
@@ -93,7 +96,8 @@ class Commands extends Leaderboard {
 
   /** Sets a field, or all fields of an object; gives how many are new. */
   hset(key, field, value) {
-    const pairs = typeof field === "object" ? Object.entries(field).flat() : [field, value];
+    const isRecord = typeof field === "object" && field !== null && !(field instanceof Uint8Array);
+    const pairs = isRecord ? Object.entries(field).flat() : [field, value];
     return this.command("HSET", key, ...pairs);
   }
 
@@ -168,6 +172,7 @@ class Node extends Commands {
     const handle =
       options instanceof ClusterPresence ? new Handle(options.handle.shared, true) : openAlone(options);
     super(handle, 0);
+    handle.isStrict = true;
     this.events = new EventEmitter();
     this.listeners = { channel: new EventEmitter(), pattern: new EventEmitter() };
     for (const emitter of Object.values(this.listeners)) emitter.setMaxListeners(0);
@@ -248,12 +253,18 @@ class Node extends Commands {
     return this.listenTo("pattern", pattern, listener, options);
   }
 
-  async listenTo(kind, name, listener, { buffers = false } = {}) {
+  async listenTo(kind, name, listener, options) {
+    checkName(`a ${kind}`, name);
+    checkFunction("a listener", listener);
+    const { buffers } = optionsOf("a subscription", options, "buffers");
     const isPattern = kind === "pattern";
     const listeners = this.listeners[kind];
     const call = (payload, channel) => listener(buffers ? payload : payload.toString(), channel);
     listeners.on(name, call);
-    await this.handle.subscribe(name, isPattern);
+    await this.handle.subscribe(name, isPattern).catch((error) => {
+      listeners.off(name, call);
+      throw error;
+    });
     return async () => {
       listeners.off(name, call);
       if (listeners.listenerCount(name) === 0) await this.handle.unsubscribe(name, isPattern);
@@ -271,18 +282,25 @@ class Node extends Commands {
   }
 
   /** Asks one responder, wherever it is; rejects at once when there is none, or when its process dies. */
-  request(channel, payload, { timeoutMs = REQUEST_MS, buffers = false } = {}) {
+  async request(channel, payload, options) {
+    const { timeoutMs = REQUEST_MS, buffers } = optionsOf("request", options, "timeoutMs", "buffers");
+    checkMessage(channel, payload);
+    checkMilliseconds("timeoutMs", timeoutMs);
     return this.handle.request(channel, payload, timeoutMs, buffers ? BUFFERS : 0);
   }
 
   /** Replies to requests with what `responder(payload)` gives or resolves with; gives a function that ends it. A request for
    * which it throws is declined, and the event `responderError` tells. */
-  async respond(channel, responder, { buffers = false } = {}) {
+  async respond(channel, responder, options) {
+    checkName("a channel", channel);
+    checkFunction("a responder", responder);
+    const { buffers } = optionsOf("respond", options, "buffers");
     const { shared } = this.handle;
     const number = shared.next();
     shared.responders.set(number, async (request, payload) => {
       try {
         const reply = await responder(buffers ? payload : payload.toString(), channel);
+        checkData("a reply", reply);
         shared.native.reply(request, word(reply));
       } catch (error) {
         shared.native.reply(request);
@@ -297,8 +315,8 @@ class Node extends Commands {
   }
 
   /** Claims a name; gives null if it has an owner. */
-  claim(name, { keepMs } = {}) {
-    return claim(this.handle.shared, name, keepMs);
+  async claim(name, options) {
+    return claim(this.handle.shared, name, optionsOf("claim", options, "keepMs").keepMs);
   }
 
   /** Tells where a name lives; null if it has no owner. */
@@ -314,17 +332,20 @@ class Node extends Commands {
 
   /** Calls `listener(name)` for each name with a saved state and no owner; gives a function that ends it. */
   async vacant(prefix, listener) {
+    checkFunction("a listener", listener);
     return follow(this.handle.shared, "vacant", data("a prefix", prefix), listener);
   }
 
   /** Calls `listener(stream)` for each byte stream that a node opens to a service; gives a function that ends it. */
   async listen(service, listener) {
+    checkFunction("a listener", listener);
     const { shared } = this.handle;
     return follow(shared, "listen", data("a service", service), (...opened) => listener(new ByteStream(shared, ...opened)));
   }
 
   /** Opens a byte stream to a service of a node. */
   async connect(node, service) {
+    checkName("the id of a node", node);
     const { shared } = this.handle;
     return new ByteStream(shared, ...(await ask(shared, "connect", String(node), data("a service", service))));
   }

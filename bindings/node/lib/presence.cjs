@@ -9,10 +9,14 @@ const { isOutage } = require("./bookkeeping.cjs");
 const { Leaderboard } = require("./leaderboard.cjs");
 const { Lobby, LOBBY } = require("./lobby.cjs");
 const { Ports } = require("./ports.cjs");
+const { checkReply } = require("./projects.cjs");
 const { open } = require("./shared.cjs");
 
 /** The hash in which Colyseus counts the rooms of each process, and how those begin in which it counts joins under way. */
 const [ROOM_COUNTS, JOIN_COUNTS] = ["roomcount", "ch:"];
+
+/** How the topic of a process begins. Colyseus subscribes to it first when a server listens. */
+const PROCESS_TOPICS = "p:";
 
 /** RedisPresence hands `resolve` to Redis as the callback: these calls never reject, they resolve with the error. */
 const settled = (promise) =>
@@ -42,7 +46,9 @@ class ClusterPresence extends Leaderboard {
     this.subscriptions = new EventEmitter();
     this.handle = open(options);
     this.lobby = new Lobby(this);
+    this.checkReply = this.handle.shared.native.hasDefaultName ? checkReply : undefined;
     this.handle.onMessage = (topic, message) => this.handleSubscription(topic, message);
+    this.handle.topics = () => this.subscriptions.eventNames();
     let toldAt = -Infinity;
     this.handle.onLost = (cause, count) => {
       // One event loses the messages of many subscriptions and peers.
@@ -55,6 +61,7 @@ class ClusterPresence extends Leaderboard {
 
   async subscribe(topic, callback) {
     this.subscriptions.addListener(topic, callback);
+    if (this.handle.shared.isGone && `${topic}`.startsWith(PROCESS_TOPICS)) await this.handle.rejoin();
     if (topic === LOBBY) this.lobby.begin();
     await this.handle.subscribe(topic);
     return this;
@@ -78,6 +85,7 @@ class ClusterPresence extends Leaderboard {
 
   async publish(topic, data) {
     if (topic === LOBBY) this.lobby.published(data);
+    this.checkReply?.(topic, data);
     return this.handle.publish(topic, JSON.stringify(data === undefined ? false : data)).then(() => {});
   }
 
@@ -218,6 +226,7 @@ class ClusterPresence extends Leaderboard {
       return;
     }
     if (topic === LOBBY) this.lobby.heard(data);
+    this.checkReply?.(topic, data);
     this.subscriptions.emit(topic, data);
   }
 }

@@ -5,9 +5,11 @@
 "use strict";
 
 const { EventEmitter } = require("node:events");
+const { context, removeAtExit } = require("./context.cjs");
 const { QuorateError } = require("./error.cjs");
 const { Handle } = require("./handle.cjs");
 const { NativeNode } = require("./native.cjs");
+const { warnOfOtherProject } = require("./projects.cjs");
 
 /** The kinds of what comes from the addon, as `src/port.rs` numbers them. */
 const [ANSWER, FAILURE, MESSAGE, LOST, EVENT, REQUEST, STREAM] = [0, 1, 2, 3, 4, 5, 6];
@@ -56,17 +58,29 @@ class Shared {
     this.responders = new Map();
     this.events = new EventEmitter().setMaxListeners(0);
     this.number = 0;
-    this.left = undefined;
-    this.isGone = false;
     this.backlogError = undefined;
     this.tooMany = undefined;
-    this.hold = setInterval(() => {}, FOREVER_MS).unref();
+    this.start(options);
+  }
+
+  start(options) {
     try {
-      this.native = new NativeNode(options, () => this.pump());
+      this.native = new NativeNode(options, () => this.pump(), context());
     } catch (error) {
-      clearInterval(this.hold);
       throw refusal(error);
     }
+    removeAtExit(this.native.testFolder);
+    this.privateRedis = undefined;
+    this.left = undefined;
+    this.isGone = false;
+    this.hold = setInterval(() => {}, FOREVER_MS).unref();
+  }
+
+  /** Starts another node for the same handles, after this shared one has left. */
+  restart() {
+    this.start(this.key);
+    if (!nodes.has(this.key)) nodes.set(this.key, this);
+    for (const handle of this.handles) handle.connect();
   }
 
   /** Makes a promise of what `begin` asks the addon under the number that it is given. */
@@ -156,6 +170,7 @@ class Shared {
 
   /** Tells programs what has happened to the node. One that has stopped, or could not start, is not shared with anybody new. */
   happened(name, ...details) {
+    if (name === "otherProject") return warnOfOtherProject(`it runs in ${details[0]}`);
     if (name === "stopped") {
       this.forget();
       if (details[1]) process.emitWarning(`the node of this process has stopped: ${details[0]}`, "QuorateWarning");

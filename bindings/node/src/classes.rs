@@ -24,11 +24,12 @@ use crate::claims::Claims;
 use crate::lane::{self, Job, Stage};
 use crate::listen::{self, Asked, Ear};
 use crate::listing::Listing;
-use crate::options::{self, Way};
+use crate::options::{self, Context, Way};
 use crate::port::{Item, Kind as ItemKind, Port};
 use crate::runtime::runtime;
 use crate::streams::Streams;
 use crate::value::{self, Failure, Value};
+use crate::{project, watchdog};
 
 /// A string or bytes.
 pub(crate) type Word = Either<String, Buffer>;
@@ -63,6 +64,8 @@ pub struct NativeNode {
     stage: watch::Receiver<Stage>,
     asked: Arc<Asked>,
     responders: Mutex<BTreeMap<u32, AbortHandle>>,
+    test_folder: Option<String>,
+    has_default_name: bool,
 }
 
 impl std::fmt::Debug for NativeNode {
@@ -73,21 +76,63 @@ impl std::fmt::Debug for NativeNode {
 
 #[napi]
 impl NativeNode {
-    /// Begins to start a node with options as JSON. Calls `wake` whenever there is something to take.
+    /// Begins to start a node with options and context as JSON. Calls `wake` whenever there is something to take.
     ///
     /// # Errors
     /// When an option is unknown or wrong.
     #[napi(constructor)]
-    pub fn new(options: String, wake: Function<'_, (), ()>) -> Result<Self> {
-        let (config, way, ports) = options::read(&options).map_err(|failure| thrown(&failure))?;
+    pub fn new(
+        env: &Env,
+        options: String,
+        wake: Function<'_, (), ()>,
+        context: Option<String>,
+    ) -> Result<Self> {
+        let mut context = Context::read(context.as_deref()).map_err(|failure| thrown(&failure))?;
+        let (config, way, ports) =
+            options::read(&options, &mut context).map_err(|failure| thrown(&failure))?;
         let limits = Limits::of(&config.cluster.shared());
+        let has_default_name = context.project.is_some();
         let port = Arc::new(Port::new(&wake)?);
         let (tell, stage) = watch::channel(Stage::Starting);
-        started(runtime())?.spawn(start(config, way, ports.clone(), tell, Arc::clone(&port)));
+        started(runtime())?.spawn(start(
+            config,
+            way,
+            ports.clone(),
+            context.project,
+            tell,
+            Arc::clone(&port),
+        ));
         let ports = crate::ports::State::new(&ports);
+        if context.is_worker {
+            leave_with_thread(env, stage.clone())?;
+        }
+        let test_folder = context.test_folder.map(|folder| folder.display().to_string());
         let (asked, responders) = (Arc::default(), Mutex::default());
         let (claims, streams) = (Claims::default(), Arc::default());
-        Ok(Self { port, ports, claims, streams, limits, stage, asked, responders })
+        Ok(Self {
+            port,
+            ports,
+            claims,
+            streams,
+            limits,
+            stage,
+            asked,
+            responders,
+            test_folder,
+            has_default_name,
+        })
+    }
+
+    /// Tells whether it meets whichever processes of this machine have named no cluster either.
+    #[napi(getter)]
+    pub fn has_default_name(&self) -> bool {
+        self.has_default_name
+    }
+
+    /// Gives the folder of the cluster, if only this run of tests uses it.
+    #[napi(getter)]
+    pub fn test_folder(&self) -> Option<String> {
+        self.test_folder.clone()
     }
 
     /// Takes all that waits: kind, number and value in turn.
@@ -238,11 +283,30 @@ impl NativeNode {
     }
 }
 
+/// Has the node leave when the thread of JavaScript ends, however it ends. The node runs on another thread, and would live on.
+fn leave_with_thread(env: &Env, mut stage: watch::Receiver<Stage>) -> Result<()> {
+    let (thread, ended) = tokio::sync::oneshot::channel::<()>();
+    env.add_env_cleanup_hook(thread, drop)?;
+    started(runtime())?.spawn(async move {
+        let there = stage.wait_for(|stage| !matches!(stage, Stage::Starting)).await;
+        let Ok(Stage::Joining(node) | Stage::Ready(node)) = there.map(|stage| stage.clone()) else {
+            return;
+        };
+        tokio::select! {
+            biased;
+            () = node.ends() => {}
+            _ = ended => node.leave().await,
+        }
+    });
+    Ok(())
+}
+
 /// Starts a node and tells when it is ready, or why it never will be.
 async fn start(
     config: quorate::Config,
     way: Way,
     ports: Ports,
+    project: Option<String>,
     stage: watch::Sender<Stage>,
     port: Arc<Port>,
 ) {
@@ -278,6 +342,12 @@ async fn start(
             Stage::Failed(Failure::new(if is_configuration { "CONFIG" } else { "START" }, text))
         }
     };
+    if let Stage::Ready(node) = &reached {
+        tokio::spawn(watchdog::run(node.clone(), Arc::clone(&port)));
+        if let Some(own) = project {
+            tokio::spawn(project::compare(node.clone(), own, Arc::clone(&port)));
+        }
+    }
     stage.send_replace(reached);
     // Who asks later is told, too.
     stage.closed().await;

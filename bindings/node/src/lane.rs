@@ -137,6 +137,7 @@ pub(crate) async fn run(
             job = inbox.recv(), if has_room => match job {
                 Some(job) => {
                     lane.held.push_back(job);
+                    lane.port.liveness.admit().await;
                     end_of_turn(&mut writing).await;
                     // All that has come meanwhile, so that it can go together.
                     while lane.held.len() < UNDER_WAY_MAX && let Ok(job) = inbox.try_recv() {
@@ -271,7 +272,12 @@ impl Lane {
             Class::Message | Class::Driver => self.messages += 1,
             Class::Free | Class::Flush => {}
         }
-        let ended = doing.map(move |values| Ended { class, numbers, values });
+        // A blocking pop or a request may outlast a stall.
+        let hold = (class != Class::Free).then(|| self.port.liveness.hold());
+        let ended = doing.map(move |values| {
+            drop(hold);
+            Ended { class, numbers, values }
+        });
         self.under_way.push(ended.boxed());
     }
 

@@ -15,6 +15,8 @@ mod log;
 mod options;
 mod port;
 mod ports;
+mod project;
 mod runtime;
 mod streams;
 mod value;
+mod watchdog;

@@ -14,6 +14,9 @@ use serde::Deserialize;
 
 use crate::value::Failure;
 
+/// The most characters in the name of a cluster.
+const NAME_MAX: usize = 63;
+
 /// What a program may say of its node.
 #[derive(Debug, Default, Deserialize)]
 #[serde(rename_all = "camelCase", deny_unknown_fields, default)]
@@ -38,6 +41,38 @@ pub(crate) struct Options {
     join_only: bool,
     vote: Option<bool>,
     alone: bool,
+    isolate_tests: Option<bool>,
+}
+
+/// What `lib/context.cjs` has found out about the process.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "camelCase", default)]
+pub(crate) struct Context {
+    /// The id of the run of tests that it is part of.
+    test_run: Option<String>,
+    /// The folder of its project; none once it is known that the cluster is not met by its default name.
+    pub(crate) project: Option<String>,
+    pub(crate) is_worker: bool,
+    /// The folder of the cluster that only this run of tests uses.
+    #[serde(skip)]
+    pub(crate) test_folder: Option<PathBuf>,
+}
+
+impl Context {
+    /// Reads it as JSON.
+    pub(crate) fn read(json: Option<&str>) -> Result<Self, Failure> {
+        serde_json::from_str(json.unwrap_or("{}")).map_err(|error| refused(&error))
+    }
+
+    /// Gives a run of tests its own cluster.
+    fn isolate(&mut self, config: &mut Config) -> Result<(), Failure> {
+        let Some(run) = &self.test_run else { return Ok(()) };
+        let name = format!("test-{run}-{}", config.cluster.id);
+        let name: String = name.chars().take(NAME_MAX).collect();
+        config.cluster.id = parsed("QUORATE_TEST_RUN", &name)?;
+        self.test_folder = rendezvous::default_folder().ok().map(|folder| folder.join(name));
+        Ok(())
+    }
 }
 
 /// One address, or several.
@@ -58,7 +93,7 @@ pub(crate) enum Way {
 }
 
 /// Reads options as JSON.
-pub(crate) fn read(json: &str) -> Result<(Config, Way, Ports), Failure> {
+pub(crate) fn read(json: &str, context: &mut Context) -> Result<(Config, Way, Ports), Failure> {
     let options: Options = serde_json::from_str(json).map_err(|error| refused(&error))?;
     let text = options.config.as_deref().unwrap_or_default();
     let (mut config, ports) = Ports::read(text).map_err(|error| refused(&error))?;
@@ -71,13 +106,24 @@ pub(crate) fn read(json: &str) -> Result<(Config, Way, Ports), Failure> {
         (None, true) => Ok(None),
         (None, false) => Url::from_env_for(&config),
     };
-    let url = url.map_err(|error| refused(&error))?;
+    let is_isolated = options.isolate_tests == Some(true) && context.test_run.is_some();
+    let url = url.map_err(|error| refused(&error))?.filter(|_| !is_isolated);
     let is_told = url.is_none()
         && (!config.node.seeds.is_empty()
             || config.node.data_dir.is_some()
             || config.cluster.bootstrap_expect > 1
             || config.can_be_joined());
+    if is_told && options.isolate_tests == Some(true) {
+        return Err(refused(&"isolateTests excludes seeds, secret, dataDir and bootstrapExpect"));
+    }
+    let is_local = url.is_none() && !is_told && !options.alone;
+    let is_unnamed = options.cluster.is_none() && config.cluster.id == Config::default().cluster.id;
+    context.project.take_if(|_| !(is_local && is_unnamed));
     let mut meeting = rendezvous::Options::default();
+    if is_local && options.isolate_tests.unwrap_or(is_unnamed) {
+        context.isolate(&mut config)?;
+        meeting = meeting.local();
+    }
     if let Some(url) = url {
         url.apply(&mut config);
         meeting = meeting.url(url);

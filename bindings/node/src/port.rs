@@ -8,10 +8,11 @@ use std::collections::VecDeque;
 use napi::Status;
 use napi::bindgen_prelude::Function;
 use napi::threadsafe_function::{ThreadsafeFunction, ThreadsafeFunctionCallMode};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::Notify;
 
 use crate::value::Value;
+use crate::watchdog::Liveness;
 
 /// How many items may wait before sources that can wait do.
 const WAITING_MAX: usize = 4096;
@@ -64,6 +65,7 @@ pub(crate) struct Port {
     waiting: Mutex<Waiting>,
     wake: Wake,
     taken: Notify,
+    pub(crate) liveness: Liveness,
 }
 
 impl Port {
@@ -74,14 +76,26 @@ impl Port {
             .weak::<true>()
             .callee_handled::<false>()
             .build()?;
-        Ok(Self { waiting: Mutex::default(), wake, taken: Notify::new() })
+        let (waiting, liveness) = (Mutex::default(), Liveness::default());
+        Ok(Self { waiting, wake, taken: Notify::new(), liveness })
     }
 
     /// Puts items behind those that wait.
     pub(crate) fn put(&self, items: impl IntoIterator<Item = Item>) {
         let mut waiting = self.waiting.lock();
         waiting.items.extend(items);
-        if waiting.items.is_empty() || std::mem::replace(&mut waiting.is_woken, true) {
+        if !waiting.items.is_empty() {
+            self.wake(waiting);
+        }
+    }
+
+    /// Has the event loop take what waits, even if that is nothing.
+    pub(crate) fn ping(&self) {
+        self.wake(self.waiting.lock());
+    }
+
+    fn wake(&self, mut waiting: MutexGuard<'_, Waiting>) {
+        if std::mem::replace(&mut waiting.is_woken, true) {
             return;
         }
         drop(waiting);
@@ -112,6 +126,7 @@ impl Port {
         let items = std::mem::take(&mut waiting.items);
         drop(waiting);
         self.taken.notify_waiters();
+        self.liveness.note();
         let flat = |item: Item| {
             [Value::Number(item.kind as i64), Value::Number(i64::from(item.to)), item.value]
         };

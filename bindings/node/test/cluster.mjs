@@ -3,6 +3,9 @@
 // Invariant: no process outlives the test that started it.
 import { fork } from "node:child_process";
 import { randomBytes } from "node:crypto";
+import { mkdtempSync, rmSync } from "node:fs";
+import { tmpdir } from "node:os";
+import { join as path } from "node:path";
 import { fileURLToPath } from "node:url";
 
 const MEMBER = fileURLToPath(new URL("member.mjs", import.meta.url));
@@ -60,6 +63,16 @@ export async function cluster(t, count) {
   for (let at = 0; at < count; at += 1) members.push(await join(members, secret));
   return Object.assign(members, { secret });
 }
+
+/** A folder that is gone with the test. */
+export function place(t) {
+  const folder = mkdtempSync(path(tmpdir(), "quorate-test-"));
+  t.after(() => rmSync(folder, { recursive: true, force: true }));
+  return folder;
+}
+
+/** Added to the environment of a process, this hides from it that a test has started it. */
+export const NO_TEST = { NODE_TEST_CONTEXT: undefined, NODE_TEST_WORKER_ID: undefined, QUORATE_TEST_RUN: undefined, npm_lifecycle_event: undefined };
 
 /** Starts processes at once, which meet in a folder; they end with the test `t`. */
 export async function meeting(t, folder, options, dataMax = 0, env = {}) {

@@ -11,8 +11,12 @@ import { fileURLToPath } from "node:url";
 
 const own = (name) => fileURLToPath(new URL(name, import.meta.url));
 const { files } = JSON.parse(readFileSync(own("../package.json"), "utf8"));
-const { platform } = (await import("../lib/platform.cjs")).default;
+const { platform: here } = (await import("../lib/platform.cjs")).default;
+const platform = "freebsd-x64";
 let folder;
+
+/** Has the copy take this for its platform. */
+const runOn = (name) => writeFileSync(join(folder, "node_modules/quorate/lib/platform.cjs"), `exports.platform = "${name}";`);
 
 before(() => {
   folder = mkdtempSync(join(tmpdir(), "quorate-local-"));
@@ -21,6 +25,7 @@ before(() => {
   for (const name of [...files, "package.json"]) cpSync(own(`../${name}`), join(installed, name), { recursive: true });
   for (const name of ["presence", "driver", "node"]) cpSync(own(`${name}.test.mjs`), join(folder, `${name}.test.mjs`));
   cpSync(own("cluster.mjs"), join(folder, "cluster.mjs"));
+  runOn(platform);
 });
 after(() => rmSync(folder, { recursive: true, force: true }));
 
@@ -62,6 +67,16 @@ test("what needs other processes is refused", async () => {
   const { out, err } = await evaluate(program);
   assert.match(out, new RegExp(`^CONFIG .*seeds .*no addon for ${platform}`));
   assert.equal(err, "");
+});
+
+test("where an addon could run, its absence is an error that says what to install", async (t) => {
+  t.after(() => runOn(platform));
+  runOn(here);
+  const { out, err } = await evaluate(`try { new ClusterPresence(); } catch ({ code, message }) { console.log(code, message); }`);
+  assert.match(out, new RegExp(`^CONFIG the addon of quorate for ${here} is missing. Install .*npm run pack.* quorate-${here}$`));
+  assert.equal(err, "");
+  runOn("win32-x64-msvc");
+  assert.equal((await evaluate(`console.log(await new ClusterPresence().incr("n"));`)).out, "1");
 });
 
 test("an addon that cannot be loaded is an error", async (t) => {

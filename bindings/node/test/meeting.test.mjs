@@ -4,18 +4,8 @@
 import assert from "node:assert/strict";
 import { createSocket } from "node:dgram";
 import { once } from "node:events";
-import { mkdtempSync, rmSync } from "node:fs";
-import { tmpdir } from "node:os";
-import { join } from "node:path";
 import { test } from "node:test";
-import { meeting, until } from "./cluster.mjs";
-
-/** A folder that is gone with the test. */
-function place(t) {
-  const folder = mkdtempSync(join(tmpdir(), "quorate-test-"));
-  t.after(() => rmSync(folder, { recursive: true, force: true }));
-  return folder;
-}
+import { meeting, place, until } from "./cluster.mjs";
 
 test("processes without options are one cluster, and go on when all but one are gone", async (t) => {
   const folder = place(t);

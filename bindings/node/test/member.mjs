@@ -1,5 +1,6 @@
 // One process of a test's cluster: does what it is told by its parent and says what it came to.
 // Owns: the messages that it has received. Does not own: any check. Invariant: it ends when its parent does.
+import { existsSync } from "node:fs";
 import { ClusterDriver, ClusterPresence, Node } from "quorate";
 
 const presence = new ClusterPresence(JSON.parse(process.argv[2]));
@@ -45,6 +46,12 @@ const own = {
     }
   },
   persist: (room) => driver.persist(room),
+  rooms: async () => (await driver.query()).map((room) => room.roomId),
+  /** Blocks the event loop until a file exists. Then removes a room and lists the others, before the loop has turned. */
+  hang(file, roomId) {
+    while (!existsSync(file)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 20);
+    return Promise.all([driver.remove(roomId), own.rooms()]);
+  },
   bind: (key, value) => node.bound.set(key, value),
   respond: (channel) => node.respond(channel, (payload) => `${payload} from ${process.pid}`).then(() => process.pid),
   async hold(name, state) {

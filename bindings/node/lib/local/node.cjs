@@ -21,6 +21,7 @@ const OPTIONS = {
   zone: (value) => typeof value === "string",
   keepStateMs: (value, { alone }) => Number.isSafeInteger(value) && value >= 0 && !alone,
   alone: (value) => typeof value === "boolean",
+  isolateTests: (value) => typeof value === "boolean",
 };
 
 /** A pattern of Redis as one of JavaScript. */

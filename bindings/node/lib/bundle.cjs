@@ -1,0 +1,13 @@
+// Says what to do when a bundler has copied this package into a file that cannot run it. Each entry point loads this first.
+// Owns: that advice. Does not own: finding the addon (`native.cjs`). Invariant: it needs no other module.
+"use strict";
+
+const ADVICE = "A bundler must leave quorate out, as with --external:quorate in esbuild, and quorate must be installed where the bundle runs";
+
+try {
+  require("node:fs");
+} catch (cause) {
+  throw new Error(`quorate is part of an ESM bundle, from which it cannot load its addon. ${ADVICE}`, { cause });
+}
+
+module.exports = { ADVICE };

@@ -1,0 +1,96 @@
+// What a process can tell about itself: whether it is part of a run of tests, and which project it belongs to.
+// Owns: the signs of test runners, and the variable that hands a run to child processes. Does not own: which cluster follows from it
+// (`src/options.rs`). Invariant: `NODE_ENV` is no sign, because staging servers set it too.
+"use strict";
+
+const { randomBytes } = require("node:crypto");
+const { existsSync, realpathSync, rmSync } = require("node:fs");
+const { dirname, join } = require("node:path");
+const { runInThisContext } = require("node:vm");
+const { isMainThread } = require("node:worker_threads");
+
+const VARIABLE = "QUORATE_TEST_RUN";
+/** Marks the global object that has made the id. Jest runs several files in one process, each with its own global object. */
+const OWN_RUN = Symbol.for("quorate.testRun");
+
+/** @type {Record<string | symbol, any>} */
+const globals = globalThis;
+
+/** Jest gives tests a copy of `process`. Child processes inherit from the real one. @returns {NodeJS.Process} */
+const realProcess = () => runInThisContext("process");
+
+/** Whether a test framework runs in this very process. */
+function runsTests() {
+  const has = (/** @type {string[]} */ ...names) => names.every((name) => typeof globals[name] === "function");
+  return (
+    has("describe", "it") ||
+    has("suite", "test") ||
+    "__vitest_worker__" in globals ||
+    Symbol.for("$$jest-matchers-object") in globals ||
+    globals.process.moduleLoadList?.includes("NativeModule internal/test_runner/harness") ||
+    /\.(test|spec)\.[cm]?[jt]sx?$|node_modules[\\/](\.bin[\\/])?(ava|uvu)\b/.test(process.argv[1] ?? "")
+  );
+}
+
+/**
+ * The id of the run of tests that this process is part of.
+ *
+ * @returns {string | undefined}
+ */
+function testRun() {
+  const { env, pid } = process;
+  const given = env[VARIABLE];
+  const isOfEarlierFile = isMainThread && given?.startsWith(`${pid}-`) && globals[OWN_RUN] !== given;
+  if (given && !isOfEarlierFile) return given;
+  if (runsTests()) {
+    const run = `${pid}-${randomBytes(3).toString("hex")}`;
+    globals[OWN_RUN] = env[VARIABLE] = realProcess().env[VARIABLE] = run;
+    return run;
+  }
+  // A test that has not loaded this package has started this process. Its servers must still meet each other.
+  const worker = env.JEST_WORKER_ID ?? env.VITEST_POOL_ID ?? env.NODE_TEST_WORKER_ID;
+  const isStartedByTest = worker || env.NODE_TEST_CONTEXT || /^test(:|$)/.test(env.npm_lifecycle_event ?? "");
+  return isStartedByTest ? `worker-${worker ?? 0}` : undefined;
+}
+
+/** The nearest folder with a `package.json` above the main script, outside `node_modules`. */
+function project() {
+  const script = process.argv[1] && existsSync(process.argv[1]) ? realpathSync(process.argv[1]) : undefined;
+  const start = script && !script.includes("node_modules") ? dirname(script) : process.cwd();
+  for (let folder = start; folder !== dirname(folder); folder = dirname(folder)) {
+    if (existsSync(join(folder, "package.json"))) return folder;
+  }
+  return start;
+}
+
+/** All of it as JSON, for the addon. */
+function context() {
+  let folder;
+  try {
+    folder = project();
+  } catch {
+    // The working directory is gone. Only a warning depends on it.
+  }
+  return JSON.stringify({ testRun: testRun(), project: folder, isWorker: !isMainThread });
+}
+
+/** @type {Set<string>} */
+const folders = new Set();
+
+/**
+ * Removes the folder of a test's cluster when the process of that test ends.
+ *
+ * @param {string | null | undefined} folder
+ */
+function removeAtExit(folder) {
+  if (!folder || !globals[OWN_RUN]) return;
+  if (folders.size === 0) {
+    realProcess().once("exit", () => folders.forEach((each) => rmSync(each, { recursive: true, force: true, maxRetries: 3 })));
+  }
+  folders.add(folder);
+}
+
+// Now, because a test may start its servers before it makes a presence.
+testRun();
+
+module.exports = { context, removeAtExit };

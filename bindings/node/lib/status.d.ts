@@ -1,0 +1,114 @@
+// The status of a node: the same JSON as its `/status`. `src/node/status.rs` explains each field.
+// Invariant: later releases add fields, and rename none. Ids are 13 hexadecimal digits.
+
+export type Role = "leader" | "follower" | "observer";
+
+/** A node as another one sees it. */
+export interface MemberStatus {
+  id: string;
+  name: string;
+  address: string;
+  host: string;
+  zone: string;
+  version: string;
+  alive: boolean;
+  role: Role | null;
+  session: string | null;
+  /** How many keys, fields and members end with it. */
+  bound: number;
+}
+
+/** The messages between this node and one other. */
+export interface PeerStreamStatus {
+  peer: string;
+  up: boolean;
+  queued_bytes: number;
+  dropped: number;
+  sent: number;
+  sent_bytes: number;
+  withheld: number;
+  prunes_held: number;
+  prunes_made: number;
+  grafts: number;
+  reconnects: number;
+  received: number;
+  missed: number;
+  unreliable_sent: number;
+  unreliable_unsent: number;
+  unreliable_received: number;
+  unreliable_missing: number;
+  unreliable_stale: number;
+}
+
+export interface Status {
+  node: {
+    id: string;
+    name: string;
+    address: string;
+    state: "joining" | "syncing" | "ready" | "halted" | "leaving";
+    /** Why it cannot serve, unless it is ready. */
+    reason: string | null;
+    certificate_expires_ms: number | null;
+    /** For how long its event loop has been hanging. */
+    stalled_ms: number | null;
+  };
+  cluster: {
+    /** Its name. */
+    id: string;
+    epoch: number;
+    formation: string | null;
+    origin: string | null;
+    level: number;
+    level_supported: number;
+    level_outlook: string | null;
+    settings: Record<string, string>;
+    settings_overridden: Record<string, string>;
+  };
+  raft: {
+    role: Role;
+    leader: string | null;
+    term: number;
+    applied: number;
+    last_log: number;
+    lag: number;
+    log_entries: number;
+    log_bytes: number;
+  };
+  follow: {
+    source: string | null;
+    lag_entries: number;
+    lag_ms: number;
+    delay_median_ms: number;
+    delay_p99_ms: number;
+    snapshot_chunks: number;
+    feeds: number;
+  };
+  voters: string[];
+  /** All known nodes, this one too. */
+  members: MemberStatus[];
+  lanes: PeerStreamStatus[];
+  subscribers: {
+    count: number;
+    subscriptions: number;
+    queued: number;
+    queued_bytes: number;
+    lost_slow: number;
+    lost_link: number;
+    lost_uncounted: number;
+    replaced: number;
+    cut: number;
+  };
+  sessions: number;
+  bound: number;
+  waiting: number;
+  /** The last decision about voters; null unless this node leads. */
+  manager: { decision: string; at_ms: number } | null;
+  requests: { count: number; failed: number; micros: number; classes: number[] };
+  messages: { published: number; unreliable: number; delivered: number };
+  /** How many keys of each type there are. */
+  keys: Record<string, number>;
+  /** What is wrong between this node and the others, for people. */
+  problems: string[];
+  state_bytes: number;
+  state_max_bytes: number | null;
+}

@@ -1,0 +1,53 @@
+//! Notices that different projects meet under the default name of a cluster.
+//!
+//! Owns the question that a new process asks the others. It is a request, so it leaves nothing in the state, and older releases
+//! ignore it. Invariant: both sides of such a meeting are told, each once.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use quorate::Node;
+use quorate::ids::NodeId;
+
+use crate::port::{Item, Kind, Port};
+use crate::value::Value;
+
+/// How long another process may take to answer.
+const ANSWER_MAX: Duration = Duration::from_secs(10);
+
+fn channel(node: NodeId) -> String {
+    format!("quorate:project:{node}")
+}
+
+/// Compares this project with those of the others, until the node stops.
+pub(crate) async fn compare(node: Node, project: String, port: Arc<Port>) {
+    let own = Bytes::from(project);
+    // It fails only when the node has stopped.
+    let Ok(responder) = node.respond(channel(node.id()).as_bytes()) else { return };
+    let ask = |id| {
+        let (node, own) = (node.clone(), own.clone());
+        async move { node.request(channel(id).as_bytes(), own, ANSWER_MAX).await }
+    };
+    let members = node.status().members.into_iter().map(|member| member.id);
+    let mut answers: FuturesUnordered<_> = members.filter(|id| *id != node.id()).map(ask).collect();
+    let mut is_told = false;
+    loop {
+        let other = tokio::select! {
+            Some(answer) = answers.next(), if !answers.is_empty() => answer.ok(),
+            request = responder.next() => {
+                let Some(request) = request else { return };
+                let other = request.payload().clone();
+                let _gone = request.reply(own.clone());
+                Some(other)
+            }
+        };
+        if let Some(other) = other.filter(|other| *other != own && !is_told) {
+            is_told = true;
+            let value = Value::Array(vec![Value::text("otherProject"), Value::Text(other)]);
+            port.put([Item { kind: Kind::Event, to: 0, value }]);
+        }
+    }
+}

@@ -1,0 +1,73 @@
+// JavaScript that hangs or ends while the thread of its node runs on.
+// Owns: a blocked event loop, and worker threads. Does not own: a process that stops as a whole. Invariant: a hang lasts until the
+// test has seen its effect.
+import assert from "node:assert/strict";
+import { execFile } from "node:child_process";
+import { once } from "node:events";
+import { writeFileSync } from "node:fs";
+import { join } from "node:path";
+import { test } from "node:test";
+import { promisify } from "node:util";
+import { Worker } from "node:worker_threads";
+import { Node } from "quorate";
+import { meeting, place, until } from "./cluster.mjs";
+
+const SECRET = "5e".repeat(32);
+
+test("the rooms of a hung process are hidden, and back before its first call", async (t) => {
+  const folder = place(t);
+  const [hung, other] = await meeting(t, folder, [{}, {}]);
+  for (const roomId of ["stays", "ends"]) await hung.call("persist", { roomId, processId: "hung" });
+  await hung.call("hold", "match", "saved");
+  const woke = hung.call("hang", join(folder, "wake"), "ends");
+  await until("its rooms are hidden", async () => (await other.call("rooms")).length === 0);
+  assert.equal(await other.call("node.owner", "match"), null);
+  assert.equal((await other.call("node.status")).sessions, 2, "its node is still a member");
+  writeFileSync(join(folder, "wake"), "");
+  assert.deepEqual(await woke, [true, ["stays"]]);
+  assert.deepEqual(await other.call("rooms"), ["stays"]);
+  assert.equal(await hung.call("saveWhenLost"), "LOST");
+  assert.equal((await hung.call("node.status")).node.stalled_ms, null);
+});
+
+/** A worker that starts a node, binds a key, and ends in the given way when it is told to. */
+const WORKER = `
+  const { parentPort, workerData: { entry, options, way } } = require("node:worker_threads");
+  require(entry).Node.start(options).then(async (node) => {
+    await node.bound.set("online", "1");
+    await node.subscribe("news", () => {});
+    parentPort.postMessage("up");
+    parentPort.once("message", () => {
+      if (way === "throw") throw new Error("a bug");
+      if (way === "exit") process.exit(1);
+      if (way === "terminate") for (;;);
+    });
+  });`;
+const entry = new URL("../index.cjs", import.meta.url).pathname;
+
+test("the node of a worker thread ends with the thread", async (t) => {
+  const node = await Node.start({ secret: SECRET });
+  t.after(() => node.leave());
+  const options = { secret: SECRET, seeds: (await node.status()).node.address };
+  for (const way of ["end", "throw", "exit", "terminate"]) {
+    const worker = new Worker(WORKER, { eval: true, workerData: { entry, options, way } }).on("error", () => {});
+    await once(worker, "message");
+    assert.equal(await node.get("online"), "1");
+    worker.postMessage("end");
+    if (way === "terminate") await worker.terminate();
+    await until(`it has left after '${way}'`, async () => {
+      const { sessions, voters } = await node.status();
+      return sessions === 1 && voters.length === 1;
+    });
+    assert.deepEqual([await node.get("online"), await node.publish("news", "")], [null, 0]);
+  }
+});
+
+test("a process survives the only thread that has loaded the addon", async () => {
+  const workerData = { entry, options: { alone: true }, way: "throw" };
+  const program = `const { Worker } = require("node:worker_threads");
+    const start = (then) => new Worker(${JSON.stringify(WORKER)}, { eval: true, workerData: ${JSON.stringify(workerData)} })
+      .on("message", function () { this.postMessage("end"); }).on("error", () => {}).on("exit", then);
+    start(() => start(() => console.log("alive")));`;
+  assert.equal((await promisify(execFile)(process.execPath, ["-e", program])).stdout, "alive\n");
+});
