@@ -1,6 +1,10 @@
-// Packs what is published: `npm run pack [-- ADDON...]` leaves the tarballs of the package and of its addons in `npm/`.
-// Owns: the files and the package.json of both. Does not own: publishing (`npm publish TARBALL`). Invariants: the package asks for
-// exactly the addons that are packed with it, in its own version. The release build has left out what only debuggers need.
+// Packs what is installed and published: `npm run pack [-- ADDON...]`.
+// Owns: the files and the package.json of each tarball. Does not own: publishing (`npm publish TARBALL`). Invariants: the package has
+// or asks for exactly the addons that are packed with it. The release build has left out what only debuggers need.
+//
+//   npm/quorate-VERSION.tgz            the package with all addons inside; it depends on nothing
+//   npm/quorate-PLATFORM-VERSION.tgz   one addon
+//   npm/registry/quorate-VERSION.tgz   the package without addons, which a registry supplies as optional dependencies
 //
 // An ADDON is a library that was built before: `quorate.<platform>.node`, or any other name for this machine's. Without one, the addon of
 // this machine is built.
@@ -17,17 +21,17 @@ const out = join(root, "npm");
 const { scripts: _scripts, devDependencies: _tools, napi: _napi, ...published } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
 
 /** Packs a folder of `npm/` with this package.json, and removes it; gives the path of the tarball. */
-function pack(folder, description) {
+function pack(folder, description, destination = ".") {
   writeFileSync(join(folder, "package.json"), `${JSON.stringify(description, undefined, 2)}\n`);
   for (const licence of ["LICENSE-APACHE", "LICENSE-MIT"]) copyFileSync(join(root, "../..", licence), join(folder, licence));
   // On Windows npm is a script, which only a shell finds.
-  const words = ["pack", "--json", "--pack-destination", "."];
+  const words = ["pack", "--json", "--pack-destination", destination];
   const told = execFileSync("npm", [...words, `./${basename(folder)}`], { cwd: out, encoding: "utf8", shell: process.platform === "win32" });
   rmSync(folder, { recursive: true });
-  return join(out, JSON.parse(told)[0].filename);
+  return join(out, destination, JSON.parse(told)[0].filename);
 }
 
-/** Packs an addon as `napi create-npm-dirs` and `napi artifacts` lay it out; gives its name and tarball. */
+/** Packs an addon as `napi create-npm-dirs` and `napi artifacts` lay it out; gives the names of its package and file. */
 function packAddon(library) {
   const platform = /^quorate\.(.+)\.node$/.exec(basename(library))?.[1] ?? own;
   const [os, cpu, abi] = platform.split("-");
@@ -40,15 +44,21 @@ function packAddon(library) {
   const { version, description, keywords, license, engines } = published;
   const name = `quorate-${platform}`;
   const all = { name, version, description, keywords, license, engines, main: file, files: [file], os: [os], cpu: [cpu], libc };
-  return [name, pack(folder, all)];
+  pack(folder, all);
+  return { name, file, library };
+}
+
+/** Packs the package with these addons inside. */
+function packMain(addons, more, destination) {
+  const folder = join(out, "quorate");
+  for (const name of [...published.files, "README.md"]) cpSync(join(root, name), join(folder, name), { recursive: true });
+  for (const { file, library } of addons) copyFileSync(library, join(folder, file));
+  return pack(folder, { ...published, files: [...published.files, ...addons.map(({ file }) => file)], ...more }, destination);
 }
 
 rmSync(out, { recursive: true, force: true });
-mkdirSync(out);
+mkdirSync(join(out, "registry"), { recursive: true });
 const given = process.argv.slice(2);
 const addons = (given.length > 0 ? given : [build("--profile", "dist", "--package", "quorate-node")]).map(packAddon);
-const folder = join(out, "quorate");
-for (const name of [...published.files, "README.md"]) cpSync(join(root, name), join(folder, name), { recursive: true });
-const optionalDependencies = Object.fromEntries(addons.map(([name]) => [name, published.version]));
-const tarball = pack(folder, { ...published, optionalDependencies });
-console.log(`npm install ${[tarball, ...addons.map(([, addon]) => addon)].join(" ")}`);
+packMain([], { optionalDependencies: Object.fromEntries(addons.map(({ name }) => [name, published.version])) }, "registry");
+console.log(`npm install ${packMain(addons, {})}`);
