@@ -1,0 +1,93 @@
+// A TypeScript project with the layout, packages and scripts of Colyseus' template, set up by our README alone.
+// Owns: what a developer does on the first day: two terminals, tests, a hang, a second game. Does not own: the calls of a presence.
+// Invariant: `src/app.config.ts` is the README's block, unchanged.
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync, writeFileSync } from "node:fs";
+import { createRequire } from "node:module";
+import { createServer } from "node:net";
+import { join } from "node:path";
+import { test } from "node:test";
+import { setTimeout as sleep } from "node:timers/promises";
+import { until } from "../../bindings/node/test/cluster.mjs";
+import { terminals } from "./terminal.mjs";
+
+const require = createRequire(join(process.cwd(), "package.json"));
+const { Client } = require("@colyseus/sdk");
+const { ClusterDriver, ClusterPresence } = require("quorate");
+
+const CONFIG = /```ts\n(\/\/ src\/app\.config\.ts\n[^]*?)```/.exec(readFileSync("node_modules/quorate/README.md", "utf8"))[1];
+
+/** Runs a server on a free port; gives its terminal and a client. */
+async function serve(start, command) {
+  const probe = createServer().listen(0, "127.0.0.1");
+  await once(probe, "listening");
+  const { port } = probe.address();
+  await once(probe.close(), "close");
+  const terminal = start(`PORT=${port} ${command}`);
+  for (const deadline = Date.now() + 120_000; !terminal.output.includes("Listening on"); await sleep(100)) {
+    assert.ok(Date.now() < deadline, terminal.output);
+  }
+  return { terminal, port, client: new Client(`ws://localhost:${port}`) };
+}
+
+test("the README's set-up", async (t) => {
+  const { folder, meeting, start, run } = terminals(t);
+  writeFileSync("src/app.config.ts", CONFIG);
+  const [one, two] = [await serve(start, "npm start"), await serve(start, "npm start")];
+  process.env.QUORATE_RENDEZVOUS = meeting;
+  const driver = new ClusterDriver(new ClusterPresence({ cluster: "my-game" }));
+  const listed = async ({ port }) => (await driver.query({ publicAddress: `localhost:${port}` })).map(({ roomId }) => roomId);
+  const rooms = [];
+  const enter = async (joining) => {
+    const room = await joining;
+    room.reconnection.enabled = false;
+    rooms.push(room);
+    return room;
+  };
+
+  await t.test("has no type errors, and status() has the fields of its type", async () => {
+    const status = JSON.stringify(await driver.handle.status());
+    writeFileSync("src/status.ts", `import type { Status } from "quorate";\nexport const status: Status = ${status};`);
+    await run("tsc");
+  });
+
+  await t.test("lets players of two terminals meet in the rooms of both", async () => {
+    await until("both have rooms", async () => {
+      const { roomId } = await enter(one.client.create("my_room"));
+      await enter(two.client.joinById(roomId));
+      return (await listed(one)).length > 0 && (await listed(two)).length > 0;
+    });
+  });
+
+  await t.test("passes its tests beside the running game, and leaves that alone", async () => {
+    const before = [await listed(one), await listed(two)];
+    assert.match(await run("npm test"), /2 passing/);
+    assert.deepEqual([await listed(one), await listed(two)], before);
+    await enter(two.client.joinById(before[0][0]));
+  });
+
+  await t.test("hides the rooms of a process while it hangs", async () => {
+    const before = await listed(two);
+    rooms.find(({ roomId }) => roomId === before[0]).send("hang", join(folder, "wake"));
+    await until("its rooms are hidden", async () => (await listed(two)).length === 0);
+    await assert.rejects(one.client.joinById(before[0]), /not found/);
+    await enter(one.client.joinOrCreate("my_room"));
+    writeFileSync(join(folder, "wake"), "");
+    await until("its rooms are back", async () => (await listed(two)).length === before.length);
+    await enter(one.client.joinById(before[0]));
+  });
+
+  await driver.shutdown();
+});
+
+test("two games in one folder that name no cluster both warn", async (t) => {
+  const { start } = terminals(t);
+  const unnamed = CONFIG.replace(/ClusterPresence\(.*\)/, "ClusterPresence()").replace("my_room", "[process.env.ROOM!]");
+  writeFileSync("src/app.config.ts", unnamed);
+  const games = [await serve(start, "ROOM=arena tsx src/index.ts"), await serve(start, "ROOM=chess tsx src/index.ts")];
+  await until("both warn", async () => {
+    await games[0].client.create("arena").then((room) => (room.reconnection.enabled = false), () => {});
+    return games.every(({ terminal }) => /QuorateWarning: another project .*"arena"/.test(terminal.output));
+  });
+});
