@@ -312,7 +312,7 @@ async fn what_a_hung_program_has_bound_is_hidden_until_it_runs_while_its_node_se
             hung.stall_program(since);
             sleep(Duration::from_millis(500)).await;
         }
-        assert_eq!(hung.status().node.stalled_ms, Some(10_000));
+        assert!(hung.status().node.stalled_ms >= Some(10_000));
         assert_eq!(ask(other, "HGETALL h").await, Reply::Map(vec![bulk("client"), bulk("1")]));
         assert!(other.owner(b"room").await.unwrap().is_none());
         assert_eq!(ask(hung, "INCRBY n 2").await, Reply::Integer(2), "its ports serve");

@@ -36,7 +36,7 @@ function checkMessage(channel, payload) {
 /** @param {unknown} words */
 function checkCommand(words) {
   if (!Array.isArray(words)) throw new TypeError(`a command must be an array of words, not ${kind(words)}`);
-  if (words.length > 1 && words[1] === undefined) throw new TypeError(`the first argument of ${words[0]} is undefined`);
+  if (1 in words && words[1] === undefined) throw new TypeError(`the first argument of ${words[0]} is undefined`);
   for (const word of words) checkData("an argument of a command", word);
 }
 
