@@ -412,6 +412,8 @@ impl Pending {
         };
         inner.is_resend_due = false;
         let outgoing = inner.batches.iter_mut().zip(first..).map(|(batch, serial)| {
+            // The leader may refuse this copy and still have the one before in its log.
+            batch.is_doubtful |= batch.is_on_way;
             batch.is_on_way = true;
             Outgoing {
                 session,
@@ -535,14 +537,30 @@ mod tests {
         Outcome { event, served, taken, notifications }
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn what_surely_had_no_effect_has_none_later_and_others_of_its_batch_do() {
+    fn with_open_session() -> Pending {
         let (outbox, _notices) = crate::consensus::session::notices::channel();
         let node = NodeId::from_random(1);
         let pending = Pending::new(node, Clients::default(), 1 << 20, outbox);
         pending.begin_session(7);
         let (session, replaced) = (SessionId(3), None);
         pending.settle(1, outcome(Event::Opened { session, node, nonce: 7, replaced }));
+        pending
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_refused_second_copy_says_nothing_of_the_first() {
+        let (pending, now) = (with_open_session(), Instant::now());
+        let (write, mut answer) = submission("twice", now);
+        let sent = pending.add(vec![write]).unwrap();
+        assert_eq!(pending.all().len(), 1);
+        pending.end_way(Some(sent.serial));
+        pending.expire(now);
+        assert_eq!(answer.try_recv().unwrap(), Err(Error::Unknown));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn what_surely_had_no_effect_has_none_later_and_others_of_its_batch_do() {
+        let (pending, session) = (with_open_session(), SessionId(3));
         let (now, later) = (Instant::now(), Instant::now() + Duration::from_secs(1));
         let (first, mut late) = submission("late", now);
         let (second, mut early) = submission("early", later);
