@@ -196,6 +196,7 @@ impl Node {
         self.raise_epochs().await?;
         let name = Bytes::copy_from_slice(name);
         let Some(asking) = Asking::begin(self, &name).await? else { return Ok(None) };
+        let known = self.0.held.highest_epoch();
         let reply = self.ask_claim(ClaimCommand::Take { name: name.clone(), keep }).await;
         let reply = match reply {
             Ok(Reply::Array(reply)) => reply,
@@ -210,6 +211,10 @@ impl Node {
         };
         let saved = if let Reply::Bulk(saved) = saved { Some(saved.clone()) } else { None };
         let (epoch, is_given_up) = (epoch.cast_unsigned(), *given_up == Reply::Integer(1));
+        if epoch <= known {
+            // This node went to another cluster meanwhile, which has yet to raise its epochs. Dropping `asking` frees the name.
+            return Err(Error::TryAgain.into());
+        }
         if is_given_up {
             self.note_given_up(&name);
         } else if let Reply::Integer(former) = former {
