@@ -38,6 +38,8 @@ pub struct Status {
     pub applied: u64,
     /// The index of the last entry in this node's log.
     pub last_log: u64,
+    /// The term in which that entry was made.
+    pub last_log_term: u64,
     /// The formation; [`FormationId::NONE`] while there is none.
     pub formation: FormationId,
     /// Who votes.
@@ -144,6 +146,7 @@ impl Consensus {
     pub fn status(&self) -> Status {
         let shared = &self.shared;
         let metrics = shared.raft().metrics().borrow_watched().clone();
+        let last_log = shared.raft().data_metrics().borrow_watched().last_log;
         let membership = &metrics.membership_config;
         let voters: Vec<_> = membership.voter_ids().collect();
         let role = if metrics.state == ServerState::Leader {
@@ -162,6 +165,7 @@ impl Consensus {
             term: metrics.current_term,
             applied: shared.state.applied_index(),
             last_log: metrics.last_log_index.unwrap_or(0),
+            last_log_term: last_log.map_or(0, |id| id.leader_id.term),
             formation: shared.links.formation(),
             voters,
             members: membership.nodes().map(|(id, node)| (*id, node.clone())).collect(),

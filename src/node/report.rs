@@ -102,6 +102,7 @@ impl Node {
                 term: raft.term,
                 applied: raft.applied,
                 last_log: raft.last_log,
+                last_log_term: raft.last_log_term,
                 lag: raft.last_log.saturating_sub(raft.applied),
                 log_entries: raft.log.0 as u64,
                 log_bytes: raft.log.1 as u64,

@@ -161,6 +161,8 @@ pub struct RaftStatus {
     pub applied: u64,
     /// The index of the last entry in this node's log.
     pub last_log: u64,
+    /// The term in which that entry was made.
+    pub last_log_term: u64,
     /// How many entries of its log this node has yet to apply.
     pub lag: u64,
     /// How many entries its log holds in memory.

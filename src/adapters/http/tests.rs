@@ -52,6 +52,7 @@ fn status(state: State, reason: Option<&str>) -> Status {
             term: 3,
             applied: 12,
             last_log: 14,
+            last_log_term: 2,
             lag: 2,
             log_entries: 14,
             log_bytes: 1_400,
