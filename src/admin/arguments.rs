@@ -49,7 +49,7 @@ pub(super) struct Choice {
     /// The name of a cluster on this machine, or that of the fleet if its URL has none
     #[arg(long, value_name = "NAME", alias = "rendezvous")]
     pub(super) cluster: Option<Label>,
-    /// The name or id of the node to ask [default: a ready node, or else the one that has applied the most]
+    /// The name or id of the node to ask [default: a ready node, or else the one with the newest log]
     #[arg(long, value_name = "NAME")]
     pub(super) node: Option<String>,
 }

@@ -44,8 +44,15 @@ pub(super) enum Wanted<'a> {
     Named(&'a str),
     /// A ready one if there is one; others do too.
     Any,
-    /// A ready one, or else the one that has applied the most among all that answer.
+    /// A ready one, or else the one with the newest log among all that are alive.
     Newest,
+}
+
+/// Why an address gave no status.
+struct NoStatus {
+    why: String,
+    /// Whether a node answered the handshake there.
+    is_alive: bool,
 }
 
 /// A link to one node of a cluster.
@@ -130,8 +137,8 @@ impl Client {
             };
             let (node, status) = match next {
                 Some(Ok(answer)) => answer,
-                Some(Err(why)) => {
-                    failures.push(why);
+                Some(Err(failure)) => {
+                    failures.push(failure);
                     continue;
                 }
                 None => break,
@@ -162,17 +169,26 @@ impl Client {
                 Vec::from_iter(names).join(", ")
             ));
         }
-        failures.truncate(NAMED_MAX);
+        if matches!(wanted, Wanted::Newest)
+            && let Some(NoStatus { why, .. }) = failures.iter().find(|it| it.is_alive)
+        {
+            return Err(format!(
+                "a node that cannot be asked may have the newest log: {why}; choose a node with --node or --http"
+            ));
+        }
+        let failures: Vec<_> = failures.into_iter().take(NAMED_MAX).map(|it| it.why).collect();
         let newest = answers.into_iter().max_by_key(|(progress, node)| (*progress, node.id));
         newest
             .map(|(_, node)| node)
             .ok_or_else(|| format!("no node answers: {}", failures.join("; ")))
     }
 
-    async fn status(&self, address: SocketAddr) -> Result<(Remote, Value), String> {
+    async fn status(&self, address: SocketAddr) -> Result<(Remote, Value), NoStatus> {
+        let mut is_alive = false;
         let asking = async {
             let reached = self.transport.reach(address).await.map_err(|error| error.to_string())?;
             let reached = reached.ok_or_else(|| format!("no node runs at {address}"))?;
+            is_alive = true;
             let node = Remote { address, ..reached.remote };
             let (stream, mut bytes) = (self.ask(&node, Request::Status).await?, Vec::new());
             let read = stream.take(STATUS_BYTES_MAX).read_to_end(&mut bytes).await;
@@ -180,8 +196,9 @@ impl Client {
             let wrong = |error| format!("{address} did not return JSON: {error}");
             Ok((node, serde_json::from_slice(&bytes).map_err(wrong)?))
         };
-        let late = |_| format!("{address} sent no status within {STATUS_TIME_MAX:?}");
-        timeout(STATUS_TIME_MAX, asking).await.map_err(late)?
+        let late = |_| Err(format!("{address} sent no status within {STATUS_TIME_MAX:?}"));
+        let asked: Result<_, String> = timeout(STATUS_TIME_MAX, asking).await.unwrap_or_else(late);
+        asked.map_err(|why| NoStatus { why, is_alive })
     }
 
     /// Gives the stream at the start of the body, or else why there is none.
@@ -212,10 +229,10 @@ fn members(status: &Value) -> impl Iterator<Item = SocketAddr> {
     members.filter_map(|member| member["address"].as_str()?.parse().ok())
 }
 
-/// How much of the cluster's history a node has; more is greater.
-fn progress(status: &Value) -> [Option<u64>; 3] {
+/// How much of the cluster's history a node has; more is greater. Logs are compared as Raft compares them in an election.
+pub(super) fn progress(status: &Value) -> [Option<u64>; 3] {
     let raft = &status["raft"];
-    [&status["cluster"]["epoch"], &raft["applied"], &raft["last_log"]].map(Value::as_u64)
+    [&status["cluster"]["epoch"], &raft["last_log_term"], &raft["last_log"]].map(Value::as_u64)
 }
 
 /// The body of an answer, for a reader that blocks.

@@ -207,3 +207,14 @@ fn halted_fleet_shows_its_status_and_is_recovered() {
     assert_eq!(here.run(&survivor, &["GET", "k"]), Reply::Bulk("v".into()));
     drop((others, folders));
 }
+
+#[test]
+fn the_newest_log_counts_and_not_what_is_applied() {
+    let progress = |term: u64, last: u64, applied: u64| {
+        let raft = serde_json::json!({"last_log_term": term, "last_log": last, "applied": applied});
+        super::fleet::progress(&serde_json::json!({"cluster": {"epoch": 1}, "raft": raft}))
+    };
+    assert!(progress(2, 105, 99) > progress(2, 100, 100));
+    // A leader that was cut off may have a longer log of an older term.
+    assert!(progress(3, 101, 100) > progress(2, 120, 100));
+}
