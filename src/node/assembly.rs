@@ -210,7 +210,10 @@ fn fleet(
 ) -> (Fleet, BTreeMap<String, String>) {
     let founds =
         (Way::of(config) == Way::Any).then(|| machine.as_ref().map_or(0, |it| it.stored()));
-    let facts = first_facts(config, is_durable, locks.boot(), founds);
+    let mut facts = first_facts(config, is_durable, locks.boot(), founds);
+    if !is_simulated {
+        facts.extend(overview::process_facts());
+    }
     let folder = match locks {
         Place::Folder(folder) => Some(folder.clone()),
         Place::Memory(_) | Place::Nowhere => (!is_simulated).then(std::env::temp_dir),

@@ -52,7 +52,7 @@ async fn an_owner_that_is_cut_off_is_succeeded_and_saves_no_more() {
         assert!(matches!(first.finish().await, Err(ClaimError::Lost { .. })));
         assert_eq!(other.owner(b"lock").await, Ok(None), "a claim does not return");
         let told = async {
-            while !other.own_history().iter().any(|it| it.text.starts_with("room:1 moved from")) {
+            while !other.history().await.iter().any(|it| it.text.starts_with("room 1 moved from")) {
                 sleep(PATIENCE / 1000).await;
             }
         };

@@ -37,8 +37,8 @@ pub(super) struct Held {
     /// A name is no longer asked for, or no longer unwanted.
     settled: Notify,
     unwanted: Notify,
-    /// For each former owner, how many names came from it and the first one, until the history has them.
-    moves: Mutex<BTreeMap<u64, (usize, Bytes)>>,
+    /// For each former owner, how many names came from it and the first one, until the history has them. Rooms are counted apart.
+    moves: Mutex<BTreeMap<(u64, bool), (usize, Bytes)>>,
     moved: Notify,
     /// The highest epoch that this node was given, or has brought from another cluster.
     highest_epoch: AtomicU64,
@@ -84,7 +84,8 @@ impl Held {
 
     /// Counts a name that came from the node with this id.
     pub(super) fn count_move(&self, former: u64, name: &Bytes) {
-        self.moves.lock().entry(former).or_insert_with(|| (0, name.clone())).0 += 1;
+        let is_room = name.starts_with(super::overview::ROOM_PREFIX.as_bytes());
+        self.moves.lock().entry((former, is_room)).or_insert_with(|| (0, name.clone())).0 += 1;
         self.moved.notify_one();
     }
 }
@@ -244,7 +245,7 @@ async fn note_moves(node: &Node) {
         held.moved.notified().await;
         sleep(MOVES_TOGETHER).await;
         let moves = std::mem::take(&mut *held.moves.lock());
-        for (former, (count, first)) in moves {
+        for ((former, _), (count, first)) in moves {
             node.note_moved(former, count, &first);
         }
     }

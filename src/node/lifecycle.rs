@@ -146,13 +146,14 @@ async fn tell_deaths(node: &Node) {
     }
 }
 
-/// Tells consensus where nodes are reached, as gossip has it.
+/// Tells consensus where nodes are reached, and the history who they are, as gossip has it.
 async fn tell_addresses(node: &Node) {
     let mut views = node.0.membership.changes();
     while node.phase() < Phase::Leaving {
         let view = views.borrow_and_update().clone();
         let addresses = view.values().map(|member| (member.id, member.facts.address)).collect();
         node.0.consensus.set_addresses(addresses);
+        node.note_gossip(&view);
         if views.changed().await.is_err() {
             return;
         }

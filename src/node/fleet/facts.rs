@@ -53,6 +53,11 @@ pub(super) fn read<T: std::str::FromStr>(facts: &Facts, name: &str) -> Option<T>
     facts.others.get(name)?.parse().ok()
 }
 
+/// Tells whether a node has said that it has no data folder. Its id then lasts as long as its process.
+pub(in crate::node) fn is_in_memory(facts: &Facts) -> bool {
+    read(facts, DISK) == Some(false)
+}
+
 fn traits(facts: &Facts) -> Option<Traits> {
     Some(Traits {
         is_durable: read(facts, DISK)?,

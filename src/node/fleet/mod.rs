@@ -18,7 +18,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-pub(super) use self::facts::first_facts;
+pub(super) use self::facts::{first_facts, is_in_memory};
 pub(super) use self::founding::{Way, seek_cluster};
 use self::problems::Problems;
 use self::seeds::Contacts;

@@ -8,8 +8,10 @@
 //! bounded in size and in time; a node that does not give one is named all the same.
 
 mod history;
+mod moves;
 mod noting;
 mod owners;
+mod process;
 mod report;
 #[cfg(test)]
 mod tests;
@@ -19,10 +21,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use serde::Serialize;
+use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 use tokio::time::Instant;
 
+pub(crate) use self::history::Entry;
 pub use self::history::{Happening, History, Kind};
+pub(super) use self::moves::ROOM_PREFIX;
+pub(crate) use self::owners::Holder;
+pub(super) use self::process::process_facts;
+pub(crate) use self::process::{Life, Process};
 use super::Node;
 use crate::ids::NodeId;
 
@@ -33,6 +41,8 @@ const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
 const REPORT: &[u8] = b"report";
 const HISTORY: &[u8] = b"history";
+/// Release 0.2.0 declines this question.
+const MOVES: &[u8] = b"moves";
 
 /// What came back from one node.
 #[derive(Debug, Serialize)]
@@ -49,6 +59,12 @@ pub struct Told {
 
 fn channel(node: NodeId) -> String {
     format!("quorate:node:{node}")
+}
+
+/// The items of a JSON list that this version can read. A later version may send others among them.
+fn readable<T: DeserializeOwned>(list: &str) -> Vec<T> {
+    let items: Vec<&RawValue> = serde_json::from_str(list).unwrap_or_default();
+    items.into_iter().filter_map(|item| serde_json::from_str(item.get()).ok()).collect()
 }
 
 impl Node {
@@ -75,11 +91,20 @@ impl Node {
     /// Safe.
     #[doc(hidden)]
     pub async fn history(&self) -> Vec<Happening> {
-        let answers = self.ask_all(HISTORY).await.into_iter();
-        let known = answers.filter_map(|(_, _, answer)| {
-            serde_json::from_str::<Vec<Happening>>(answer.ok()?.get()).ok()
-        });
-        history::merged(known.flatten().collect())
+        self.entries().await.into_iter().map(|entry| entry.happening).collect()
+    }
+
+    /// As [`Node::history`], with the fields that only the page reads.
+    pub(crate) async fn entries(&self) -> Vec<Entry> {
+        let (mut all, moves) = tokio::join!(self.gather(HISTORY), self.gather(MOVES));
+        all.extend(moves::summed(moves));
+        history::merged(all)
+    }
+
+    /// Joins the lists with which the nodes answer a question.
+    async fn gather<T: DeserializeOwned>(&self, question: &'static [u8]) -> Vec<T> {
+        let answers = self.ask_all(question).await.into_iter();
+        answers.filter_map(|(_, _, answer)| answer.ok()).flat_map(|it| readable(it.get())).collect()
     }
 
     /// Puts a question to every node, this one included.
@@ -120,6 +145,7 @@ impl Node {
         let text = match question {
             REPORT => serde_json::value::to_raw_value(&self.own_report()),
             HISTORY => serde_json::value::to_raw_value(&self.own_history()),
+            MOVES => serde_json::value::to_raw_value(&self.0.history.moves()),
             _ => return None,
         };
         text.ok()

@@ -1,12 +1,16 @@
 //! What a node notes in its history, and in which words.
 //!
-//! Owns the step from what the node sees to a line for people. Invariant: nodes that see the same thing call it by the same name, by
-//! which their histories are made one.
+//! Owns the step from what the node sees to a line for people. Invariant: nodes that see the same event give it the same `about`, by
+//! which their histories are merged.
 
 use super::history::Kind;
-use crate::consensus::SessionPeers;
+use super::moves::Move;
+use super::process;
+use crate::consensus::{SessionPeer, SessionPeers};
 use crate::ids::{FormationId, NodeId, SessionId};
 use crate::keyspace::FAILURES_MAX;
+use crate::membership::{State, View};
+use crate::node::fleet::is_in_memory;
 use crate::node::lifecycle::Phase;
 use crate::node::{Event, Node};
 
@@ -19,11 +23,44 @@ fn shown(name: &[u8]) -> String {
     String::from_utf8_lossy(name).chars().take(100).collect()
 }
 
+/// The line for a process that joined or ended.
+fn line(kind: Kind, name: &str) -> String {
+    match kind {
+        Kind::Died => format!("{name} died"),
+        Kind::Left => format!("{name} left cleanly"),
+        Kind::Gone => format!("{name} stopped answering and was removed"),
+        Kind::Joined => format!("{name} joined"),
+        Kind::Leader | Kind::Votes | Kind::Trouble | Kind::Formed | Kind::Moved => name.to_owned(),
+    }
+}
+
 impl Node {
     fn name_of(&self, node: NodeId) -> String {
+        self.0.membership.view().get(&node).map_or_else(|| node.to_string(), process::name)
+    }
+
+    /// Notes that a process joined or ended. One that has said that it leaves did not crash.
+    fn note_process(&self, peer: &SessionPeer, kind: Kind, about: String) {
         let view = self.0.membership.view();
-        let known = view.get(&node).map(|member| member.facts.name.clone());
-        known.filter(|name| !name.is_empty()).unwrap_or_else(|| node.to_string())
+        let member = view.get(&peer.node);
+        let is_leaving = member.is_some_and(|it| it.facts.state == State::Leaving);
+        let kind = if is_leaving && kind != Kind::Joined { Kind::Left } else { kind };
+        let name = member.map_or_else(|| peer.placement.name.clone(), process::name);
+        self.0.history.note_of(peer.node, kind, about, line(kind, &name));
+    }
+
+    /// Corrects the latest events by gossip, which is slower than the log: it brings the name of a new process, and tells nodes without a
+    /// vote that a process left on purpose.
+    pub(in crate::node) fn note_gossip(&self, view: &View) {
+        self.0.history.revise(|node, event| {
+            let Some(member) = node.parse().ok().and_then(|id| view.get(&id)) else { return false };
+            if event.kind == Kind::Gone && member.facts.state == State::Leaving {
+                event.kind = Kind::Left;
+            }
+            let before =
+                std::mem::replace(&mut event.text, line(event.kind, &process::name(member)));
+            before != event.text
+        });
     }
 
     /// Notes what the application is told.
@@ -35,28 +72,28 @@ impl Node {
         };
         match event {
             Event::LeaderChanged { leader: Some(leader) } => {
-                let text = format!("{} leads", self.name_of(*leader));
+                let text = format!("{} became the leader", self.name_of(*leader));
                 self.0.history.note(Kind::Leader, format!("leader {leader}"), text);
             }
             Event::LeaderChanged { leader: None } => {
-                let text = "no leader: the voters elect one".to_owned();
+                let text = "no leader: the voters hold an election".to_owned();
                 self.0.history.note(Kind::Leader, "leader none".to_owned(), text);
             }
             // A leader that has just been elected waits for its first answers.
             Event::Halted if self.0.history.has_just(&format!("leader {}", self.0.id)) => {}
             Event::Halted => {
-                let text = format!("{} hears of no leader: it refuses writes", own());
+                let text = format!("{} cannot reach a leader and refuses writes", own());
                 self.0.history.note(Kind::Trouble, halted, text);
             }
             Event::Resumed if !self.0.history.has(&halted) => {}
-            Event::Resumed => trouble(format!("{} hears of a leader again", own())),
+            Event::Resumed => trouble(format!("{} accepts writes again", own())),
             Event::SessionLost { .. } => {
-                trouble(format!("{} was silent for too long and lost its session", own()));
+                trouble(format!("{} stalled or was cut off, and lost its session", own()));
             }
             Event::SessionRenewed { restored, lost, .. } => {
                 let lost = lost.len();
                 trouble(format!(
-                    "{} is back: {restored} bound entries are restored, {lost} are not",
+                    "{} is back: {restored} bound entries restored, {lost} lost",
                     own()
                 ));
             }
@@ -75,10 +112,14 @@ impl Node {
         if former == own {
             return;
         }
-        let more = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
-        let (from, to) = (self.name_of(former), self.name_of(own));
-        let text = format!("{}{more} moved from {from} to {to}", shown(first));
-        self.0.history.note(Kind::Moved, format!("moved {own} {text}"), text);
+        self.0.history.note_move(Move {
+            at_ms: self.0.history.now().as_millis(),
+            node: former.to_string(),
+            from: self.name_of(former),
+            to: self.name_of(own),
+            first: shown(first),
+            count: count as u64,
+        });
     }
 
     /// Notes that the saved state of a claim was dropped.
@@ -97,8 +138,7 @@ impl Node {
         let Some((session, peer)) = sessions.iter().find(|(_, peer)| peer.node == node) else {
             return;
         };
-        let text = format!("{} died: its process ended without leaving", peer.placement.name);
-        self.0.history.note(Kind::Died, end_of(*session), text);
+        self.note_process(peer, Kind::Died, end_of(*session));
     }
 
     /// Notes who came and went between two looks at the sessions. What this node catches up with at its start is old.
@@ -106,29 +146,32 @@ impl Node {
         if self.phase() != Phase::Ready {
             return;
         }
+        // A process that replaces its session has stalled, and notes that itself.
+        let view = self.0.membership.view();
+        let stays = |peer: &SessionPeer| {
+            [before, now].iter().all(|all| all.values().any(|it| it.node == peer.node))
+                && view.get(&peer.node).is_some_and(|it| is_in_memory(&it.facts))
+        };
         for (session, peer) in before.iter().filter(|(session, _)| !now.contains_key(session)) {
             let about = end_of(*session);
-            if self.0.history.has(&about) {
+            if stays(peer) || self.0.history.has(&about) {
                 continue;
             }
-            let name = &peer.placement.name;
-            if self.0.consensus.has_left(peer.node) {
-                self.0.history.note(Kind::Left, about, format!("{name} left"));
-            } else {
-                let text = format!("{name} is gone: its session has ended");
-                self.0.history.note(Kind::Gone, about, text);
-            }
+            let kind = if self.0.consensus.has_left(peer.node) { Kind::Left } else { Kind::Gone };
+            self.note_process(peer, kind, about);
         }
         for (session, peer) in now.iter().filter(|(session, _)| !before.contains_key(session)) {
-            let text = format!("{} joined", peer.placement.name);
-            self.0.history.note(Kind::Joined, format!("begin {session}"), text);
+            if !stays(peer) {
+                self.note_process(peer, Kind::Joined, format!("begin {session}"));
+            }
         }
     }
 
-    /// Notes that the cluster goes on in another formation than before.
+    /// Notes that the cluster goes on in a new incarnation.
     pub(in crate::node) fn note_formation(&self, formation: FormationId) {
-        let why = self.0.consensus.status().origin.unwrap_or_else(|| "by another node".to_owned());
-        let text = format!("the cluster was formed anew, epoch {}: {why}", formation.epoch);
+        let why =
+            self.0.consensus.status().origin.unwrap_or_else(|| "another node began it".to_owned());
+        let text = format!("the cluster continues in epoch {}: {why}", formation.epoch);
         self.0.history.note(Kind::Formed, format!("formation {formation}"), text);
     }
 }

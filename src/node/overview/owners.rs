@@ -7,8 +7,17 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 
 use crate::consensus::SessionPeers;
+use crate::ids::NodeId;
 use crate::keyspace::Owner;
 use crate::node::Node;
+
+/// Who has bound a field or member.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Holder {
+    pub(crate) node: NodeId,
+    /// Whether it is a Redis client of that node, and not the node's own process.
+    pub(crate) is_client: bool,
+}
 
 fn name(sessions: &SessionPeers, owner: Owner) -> String {
     let session = owner.session;
@@ -43,5 +52,16 @@ impl Node {
         let named = owners
             .filter_map(|(element, owners)| Some((element?, name(&sessions, *owners.first()?))));
         named.collect()
+    }
+
+    /// As [`Node::owners_of_elements`], with ids: two processes may have one name.
+    pub(crate) fn holders(&self, database: u8, key: &[u8]) -> BTreeMap<Bytes, Holder> {
+        let sessions = self.0.consensus.sessions().borrow().clone();
+        let held = |(element, owners): (Option<Bytes>, Vec<Owner>)| {
+            let owner = owners.first()?;
+            let node = sessions.get(&owner.session)?.node;
+            Some((element?, Holder { node, is_client: owner.client != 0 }))
+        };
+        self.0.consensus.owners(database, key).into_iter().filter_map(held).collect()
     }
 }

@@ -5,7 +5,7 @@
 
 use serde::Serialize;
 
-use super::history::{Happening, Kind};
+use super::history::{Entry, Kind};
 use crate::node::status::{
     LaneStatus, ManagerStatus, MessagesStatus, RaftStatus, RequestsStatus, State, SubscribersStatus,
 };
@@ -114,12 +114,10 @@ impl Node {
     }
 
     /// What this node has seen, and what it has decided while it led.
-    pub(in crate::node) fn own_history(&self) -> Vec<Happening> {
-        let decided = self.0.consensus.decisions().into_iter().map(|decision| Happening {
-            at_ms: decision.at.as_millis(),
-            kind: Kind::Votes,
-            about: format!("votes {}", decision.at.as_millis()),
-            text: decision.text,
+    pub(super) fn own_history(&self) -> Vec<Entry> {
+        let decided = self.0.consensus.decisions().into_iter().map(|decision| {
+            let at_ms = decision.at.as_millis();
+            Entry::new(at_ms, Kind::Votes, format!("votes {at_ms}"), decision.text)
         });
         self.0.history.read().into_iter().chain(decided).collect()
     }

@@ -7,9 +7,9 @@ use std::time::Duration;
 use serde_json::Value;
 use tokio::time::{Instant, sleep, timeout};
 
-use super::{Happening, Kind};
+use super::{Entry, HISTORY, Happening, Kind, readable};
 use crate::node::Node;
-use crate::node::tests::{PATIENCE, address, command, three};
+use crate::node::tests::{PATIENCE, address, command, config, start, three};
 use crate::transport::MemoryNetwork;
 
 async fn reports(node: &Node) -> Vec<(String, Option<Value>)> {
@@ -61,10 +61,56 @@ async fn a_node_that_leaves_and_one_that_is_cut_off_stand_in_the_history_once() 
     let history = until(&nodes[1], |it| it.kind == Kind::Left).await;
     let left: Vec<_> = history.iter().filter(|it| it.kind == Kind::Left).collect();
     assert_eq!(left.len(), 1, "two nodes saw it");
-    assert_eq!(left[0].text, "node-1 left");
-    assert!(history.iter().any(|it| it.kind == Kind::Leader && it.text.ends_with(" leads")));
+    assert_eq!(left[0].text, "node-1 left cleanly");
+    assert!(
+        history.iter().any(|it| it.kind == Kind::Leader && it.text.ends_with(" became the leader"))
+    );
     let decided = history.iter().filter(|it| it.kind == Kind::Votes).count();
     assert!(decided > 0, "the vote of the node that left was taken from it: {history:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_without_a_vote_tells_a_clean_leave_from_a_crash() {
+    let network = MemoryNetwork::new(1);
+    let _voters = three(&network).await;
+    let mut others = Vec::new();
+    for number in 4..=6 {
+        let mut config = config(number, &[1, 2, 3], 1);
+        config.node.vote = false;
+        let other = start(&network, number, config).await;
+        timeout(PATIENCE, other.ready()).await.unwrap();
+        others.push(other);
+    }
+    others[1].leave().await;
+    network.isolate(address(6));
+    until(&others[0], |it| it.text == "node-6 stopped answering and was removed").await;
+    let last = |of: &Node| {
+        let mut own = others[0].own_history().into_iter();
+        own.rfind(|it| it.node == Some(of.id().to_string())).map(|it| it.happening.kind)
+    };
+    let deadline = Instant::now() + PATIENCE;
+    while (last(&others[1]), last(&others[2])) != (Some(Kind::Left), Some(Kind::Gone)) {
+        assert!(Instant::now() < deadline, "{:?}", others[0].own_history());
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn history_is_read_in_both_directions_beside_release_0_2() {
+    let network = MemoryNetwork::new(1);
+    let [one, two, three] = three(&network).await;
+    let claim = one.claim(b"room:1").await.unwrap().unwrap();
+    claim.release(Some("saved".into())).await.unwrap();
+    let _claim = two.claim(b"room:1").await.unwrap().unwrap();
+    three.leave().await;
+    until(&one, |it| it.text == "room 1 moved from node-1 to node-2").await;
+    let sent = two.tell_of_itself(HISTORY).unwrap();
+    let read: Vec<Happening> = serde_json::from_str(sent.get()).unwrap();
+    assert!(read.iter().any(|it| it.kind == Kind::Left), "{read:?}");
+    assert!(read.iter().all(|it| it.kind <= Kind::Formed), "0.2.0 knows no later kind: {read:?}");
+
+    let others = r#"[{"at_ms":1,"kind":"new","about":"","text":""},{"at_ms":2,"kind":"died","about":"a","text":"t"}]"#;
+    assert_eq!(readable::<Entry>(others), [Entry::new(2, Kind::Died, "a".into(), "t".into())]);
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,8 +1,14 @@
 // Says what is wrong with the cluster, why, and what to do.
 // Owns the words. Pure: it looks at data alone. Invariant: each piece of advice names the processes that it is about.
 
-const count = (number, one, many = `${one}s`) => `${number.toLocaleString("en")} ${number === 1 ? one : many}`;
-const time = (ms) => (ms >= 1000 ? `${(ms / 1000).toFixed(1)} s` : `${Math.max(1, Math.round(ms))} ms`);
+import { clock, count, number, size, time } from "./figures.js";
+import { CRASH_SHOWN_MS, hasCrashed, isUp, named, nameOf } from "./processes.js";
+
+/** For how long a clean leave is news, and a crash of a process that has a successor. */
+const NEWS_MS = 60_000;
+/** From this share of its limit on, the state is nearly full. The log warns at the same share. */
+export const NEARLY_FULL = 0.8;
+const FULL = 0.99;
 
 /** Orders texts so that game-2 comes before game-10. */
 export const inOrder = new Intl.Collator("en", { numeric: true }).compare;
@@ -14,163 +20,215 @@ function list(all) {
   return names.length < 2 ? names.join("") : `${names.slice(0, -1).join(", ")} and ${names.at(-1)}`;
 }
 
-/** Puts the names of processes in place of their ids. */
-export const named = (text, members) => text.replace(/\b[0-9a-f]{13,}\b/g, (id) => members.find((member) => member.id === id)?.name ?? id);
-
 /** How a process is called where it stands beside others. */
-const called = (member) => (member.zone ? `${member.name} (${member.zone})` : member.name);
+const called = (process) => (process.zone ? `${process.name} in zone ${process.zone}` : process.name);
+const sentences = (...all) => all.filter(Boolean).join(" ");
+const sum = (numbers) => numbers.reduce((all, one) => all + one, 0);
 
-/** Tells whether a voter can take part: it lives as far as gossip knows, and answers. */
-function takesPart(member, figures) {
-  const error = figures.processes.get(member.id)?.error;
-  return member.alive && !error;
-}
-
-function aboutWrites({ status }, figures) {
-  const voters = status.voters.map((id) => status.members.find((member) => member.id === id) ?? { id, name: id, alive: false });
-  const gone = voters.filter((voter) => !takesPart(voter, figures)).toSorted(byName);
-  const needed = Math.floor(voters.length / 2) + 1;
-  const there = voters.length - gone.length;
-  if (voters.length > 0 && there < needed) {
+function aboutWrites(view, figures) {
+  const { status } = view;
+  const isMissing = (id) => !view.shown.some((process) => process.id === id && isUp(process));
+  const missing = status.voters.filter(isMissing).map((id) => nameOf(view, id)).toSorted(inOrder);
+  const needed = Math.floor(status.voters.length / 2) + 1;
+  const there = status.voters.length - missing.length;
+  if (status.voters.length > 0 && there < needed) {
     const reports = [...figures.processes].filter(([, known]) => known.report && !known.error);
     const [best] = reports.toSorted(([, a], [, b]) => b.report.raft.applied - a.report.raft.applied);
-    const heir = best ? ` on ${best[1].report.name}, which has most of the log (entry ${best[1].report.raft.applied.toLocaleString("en")})` : "";
+    const heir = best ? ` on ${nameOf(view, best[0])}, which has the most recent state` : "";
     return {
       level: "bad",
-      title: `Writes are refused: ${there} of ${count(voters.length, "voter")} ${there === 1 ? "answers" : "answer"}, ${needed} are needed`,
-      cause: `Missing: ${list(gone.map(called))}. Messages and local reads go on.`,
-      remedy: `Start the missing processes again on their machines. If they are gone for good, run “quorate recover”${heir}. With lost_majority=continue, survivors go on by themselves.`,
+      title: `Writes are refused: ${there} of ${count(status.voters.length, "voter")} ${there === 1 ? "answers" : "answer"}, ${needed} are needed`,
+      cause: `Missing: ${list(missing)}. Messages and local reads still work.`,
+      remedy: `Restart the missing processes on their machines. If they are gone for good, run “quorate recover”${heir}. With lost_majority=continue, the survivors continue by themselves.`,
     };
   }
   if (!status.raft.leader) {
     return {
       level: "bad",
-      title: "Writes wait: there is no leader",
-      cause: "The voters elect one, which takes less than a second. If this stays, they do not reach each other.",
-      remedy: "Look for firewalls between the processes, and for voters that are very slow.",
+      title: "Writes are waiting: there is no leader",
+      cause: "An election usually takes less than a second. If this notice stays, the voters cannot reach each other.",
+      remedy: "Check for firewalls between the processes, and for voters that are very slow.",
     };
   }
   if (status.node.state !== "ready" && status.node.state !== "leaving") {
-    return { level: "warn", title: `${status.node.name} cannot serve yet`, cause: `Reason: ${status.node.reason ?? status.node.state}.`, remedy: "The others are not affected." };
+    return { level: "warn", title: `${nameOf(view, status.node.id)} cannot serve yet`, cause: `Reason: ${status.node.reason ?? status.node.state}.`, remedy: "The others are not affected." };
   }
   return null;
 }
 
-function aboutDeaths({ status }, figures, isRefusing) {
-  // Missing voters are named with the writes that they stop.
-  const isNews = ({ id, session }) => (status.voters.includes(id) ? !isRefusing : session);
-  const gone = status.members.filter((member) => (!member.alive || figures.isSilent(member.id)) && isNews(member)).toSorted(byName);
-  const zones = [...new Set(status.members.map((member) => member.zone).filter(Boolean))];
-  const inZone = (zone) => status.members.filter((member) => member.zone === zone);
+/** What became of the rooms of processes that crashed. The page knows what they had only if it was open before. */
+function aboutRoomsOf(processes, { events }, figures) {
+  const had = processes.map(({ id }) => figures.loads.get(id)).filter(Boolean);
+  const [rooms, players] = [sum(had.map((load) => load.rooms)), sum(had.map((load) => load.players))];
+  const moved = sum(events.filter(({ node }) => processes.some(({ id }) => id === node)).map((event) => event.rooms ?? 0));
+  return sentences(
+    rooms > 0 && `${processes.length === 1 ? "It" : "They"} had ${count(players, "player")} in ${count(rooms, "room")}.`,
+    moved > 0 && `${count(moved, "room has", "rooms have")} moved to other processes.`,
+    rooms > moved && `${count(rooms - moved, "room is", "rooms are")} no longer listed.`,
+  );
+}
+
+/** The words for each way in which a process fails: for one process, and for several. */
+const FAILURES = {
+  died: { verbs: ["died", "died"], cause: "crashed or was killed", remedy: "Look for an error in the log, and for an out-of-memory kill on the host." },
+  gone: { verbs: ["is gone", "are gone"], cause: "stopped answering and was removed from the cluster", remedy: "Check whether it crashed, is frozen, or lost its network." },
+  silent: { verbs: ["does not answer", "do not answer"], cause: "has crashed, is frozen, or has lost its network", remedy: "If it stays silent, the cluster removes it with its rooms and bound keys." },
+};
+
+function aboutDeaths(view, figures, isRefusing) {
+  const { status, shown, crashed, events, now } = view;
+  const hasVote = ({ id }) => status.voters.includes(id);
+  const isReplaced = (process) => !shown.includes(process) || events.some(({ kind, at_ms: when }) => kind === "joined" && when > process.endedAt);
+  const isNews = (process) => hasVote(process) || !isReplaced(process) || now - process.endedAt < NEWS_MS;
+  // Silent voters are named with the writes that they stop.
+  const silent = shown.filter((process) => process.state === "silent" && !(isRefusing && hasVote(process)));
+  const failed = [...new Set([...crashed, ...shown.filter(hasCrashed), ...silent])].filter(isNews).toSorted(byName);
   // One death says nothing about a zone.
-  const lost = zones.filter((zone) => inZone(zone).length > 1 && inZone(zone).every((member) => !member.alive));
-  const advice = lost.map((zone) => ({
+  const zones = [...Map.groupBy(shown, (process) => process.zone)].filter(([zone, all]) => zone && all.length > 1 && all.every((process) => !isUp(process) && process.state !== "left"));
+  const advice = zones.map(([zone, all]) => ({
     level: "warn",
     title: `Zone ${zone} is gone`,
-    cause: `None of its processes answers: ${list(inZone(zone).map((member) => member.name).toSorted(inOrder))}.`,
-    remedy: `Check its network and its machines.${isRefusing ? "" : " Its votes move to the other zones by themselves."}`,
+    cause: sentences(`None of its processes answers: ${list(all.map((process) => process.name).toSorted(inOrder))}.`, aboutRoomsOf(all.filter(hasCrashed), view, figures)),
+    remedy: sentences("Check its network and its machines.", !isRefusing && "Its votes move to the other zones by themselves."),
   }));
-  const others = gone.filter((member) => !lost.includes(member.zone));
-  if (others.length > 0) {
+  const others = failed.filter((process) => !zones.some(([zone]) => zone === process.zone));
+  for (const [state, all] of Map.groupBy(others, (process) => process.state)) {
+    const { verbs, cause, remedy } = FAILURES[state];
+    const [{ host, endedAt }] = all;
+    const isOne = all.length === 1;
+    const where = host && all.every((process) => process.host === host && process.title !== host) ? ` on ${host}` : "";
+    const when = isOne && endedAt ? ` at ${clock(endedAt)}` : "";
     advice.push({
       level: "warn",
-      title: `${list(others.map(called))} ${others.length === 1 ? "does" : "do"} not answer`,
-      cause: "The process has died or hangs, or the network to it is cut.",
-      remedy: "What was bound to it goes when its session ends. Its vote moves to another process if there is one.",
+      title: `${list(all.map(called))} ${verbs[isOne ? 0 : 1]}`,
+      cause: sentences(`${isOne ? "The" : "Each"} process${where} ${cause}${when}.`, state !== "silent" && aboutRoomsOf(all, view, figures)),
+      remedy: sentences(remedy, !isRefusing && state !== "silent" && all.some(hasVote) && "Until a new process starts, one more failure may stop writes."),
     });
   }
   return advice;
 }
 
-function aboutSpeed({ status }, figures) {
-  return figures.slow().map(({ id, usual, takes }) => {
-    const name = status.members.find((member) => member.id === id)?.name ?? id;
+function aboutStalls({ shown }, figures) {
+  const stalled = shown.filter(({ state }) => state === "stalled").toSorted(byName);
+  if (stalled.length === 0) return [];
+  const longest = Math.max(...stalled.map(({ id }) => figures.processes.get(id).report.stalled_ms));
+  const isOne = stalled.length === 1;
+  return [{
+    level: "warn",
+    title: `${list(stalled.map(called))} ${isOne ? "is" : "are"} stalled`,
+    cause: `${isOne ? "Its event loop has been blocked for" : "Their event loops have been blocked for up to"} ${time(longest)}. Players there get no answers. Movable rooms go to other processes; the rest are hidden until the code runs again.`,
+    remedy: "Look for an endless loop, a long synchronous call, or a breakpoint.",
+  }];
+}
+
+function aboutSize({ status: { state_bytes: used, state_max_bytes: limit } }) {
+  if (!limit || used < limit * NEARLY_FULL) return [];
+  const isFull = used >= limit * FULL;
+  return [{
+    level: isFull ? "bad" : "warn",
+    title: `The state is ${isFull ? "full" : "nearly full"}: ${size(used)} of ${size(limit)}`,
+    cause: "At the limit, writes that add data fail with OOM. Nothing is evicted.",
+    remedy: "Delete keys, or raise cluster.state_max. The log names the largest keys.",
+  }];
+}
+
+function aboutSpeed(view, figures) {
+  const isRunning = ({ id }) => view.shown.some((process) => process.id === id && process.state === "running");
+  return figures.slow().filter(isRunning).map(({ id, usual, takes }) => {
     const processor = figures.processes.get(id)?.rates?.processor;
     const isBusy = processor > 80;
     const answers = takes >= 1000 ? "does not answer within a second" : `takes up to ${time(takes)} to answer`;
     return {
       level: "warn",
-      title: `${name} is slow`,
-      cause: `It ${answers}; the others take ${time(usual)}. ${isBusy ? `It uses ${Math.round(processor)} % of a core.` : "It uses little processor time, so it is stopped, starved by others on its machine, or far away."}`,
-      remedy: isBusy ? "Profile the program, or move work to other processes." : "Look at the load, the swapping and the network of its machine.",
+      title: `${nameOf(view, id)} is slow`,
+      cause: `It ${answers}; the others take ${time(usual)}. ${isBusy ? `It uses ${Math.round(processor)} % of a core.` : "It uses little CPU, so the cause is its machine or the network."}`,
+      remedy: isBusy ? "Profile the program, or move work to other processes." : "Check its machine for high load, swapping and network delay.",
     };
   });
 }
 
-function aboutNewLosses({ status }, figures) {
-  const losing = [...figures.processes].filter(([, known]) => known.rates?.lost > 0).map(([id]) => status.members.find((member) => member.id === id)?.name ?? id);
+function aboutNewLosses(view, figures) {
+  const losing = [...figures.processes].filter(([, known]) => known.rates?.lost > 0).map(([id]) => nameOf(view, id));
   if (losing.length === 0) return [];
-  return [{ level: "warn", title: `Subscribers on ${list(losing.toSorted(inOrder))} lose messages`, cause: "See “Messages that did not arrive” below.", remedy: "" }];
+  return [{ level: "warn", title: `Subscribers on ${list(losing.toSorted(inOrder))} are losing messages`, cause: "See “Lost messages” below.", remedy: "" }];
 }
 
 /** Silent seeds, blocked links and splits, in the words of the processes that see them. */
-function aboutNetwork({ status }, figures) {
+function aboutNetwork(view, figures) {
   const seen = new Map();
-  for (const { report, error } of figures.processes.values()) {
-    for (const text of (!error && report?.problems) || []) seen.set(text, [...(seen.get(text) ?? []), report.name]);
+  for (const [id, { report, error }] of figures.processes) {
+    for (const text of (!error && report?.problems) || []) seen.set(text, [...(seen.get(text) ?? []), nameOf(view, id)]);
   }
   return [...seen].slice(0, 5).map(([text, names]) => ({
     level: text.startsWith("the fleet is split") ? "bad" : "warn",
     title: `${list(names.toSorted(inOrder))} ${names.length === 1 ? "reports" : "report"} a problem`,
-    cause: `${named(text[0].toUpperCase() + text.slice(1), status.members)}.`,
+    cause: `${named(text[0].toUpperCase() + text.slice(1), view)}.`,
     remedy: "",
   }));
 }
 
-/** Everything that an operator should know now, the worst first; one calm sentence if there is nothing. */
+function calm({ shown, crashed, events, now }) {
+  const left = events.filter(({ kind, at_ms: when }) => kind === "left" && now - when < NEWS_MS).length;
+  const running = shown.filter(({ state }) => state === "running").length;
+  const cause = sentences(
+    `${count(running, "process is", "processes are")} running.`,
+    left > 0 && `${number(left)} left cleanly in the last minute.`,
+    crashed.length > 0 && `${number(crashed.length)} crashed or dropped out in the last ${CRASH_SHOWN_MS / 60_000} minutes.`,
+  );
+  return { level: "good", title: "All is well", cause, remedy: "" };
+}
+
+/** Everything that an operator should know now, the worst first; one calm notice if there is nothing. */
 export function advice(view, figures) {
   const writes = aboutWrites(view, figures);
-  const all = [writes, ...aboutDeaths(view, figures, writes?.level === "bad"), ...aboutNetwork(view, figures), ...aboutSpeed(view, figures), ...aboutNewLosses(view, figures)].filter(Boolean);
-  if (all.length > 0) return all;
-  const { status } = view;
-  const leader = status.members.find((member) => member.id === status.raft.leader)?.name ?? status.raft.leader;
-  const alive = status.members.filter((member) => member.alive).length;
-  return [{ level: "good", title: "All is well", cause: `${count(alive, "process serves", "processes serve")}, ${leader} leads, and ${status.voters.length === 1 ? "1 votes" : `${status.voters.length} vote`}.`, remedy: "" }];
+  const others = [aboutSize, aboutDeaths, aboutStalls, aboutNetwork, aboutSpeed, aboutNewLosses].flatMap((about) => about(view, figures, writes?.level === "bad"));
+  const all = [writes, ...others].filter(Boolean);
+  return all.length > 0 ? all : [calm(view)];
 }
 
-/** Why processes vote, in one or two sentences. */
-export function aboutVotes({ status, voters_target: target, nodes }) {
+/** The state of Raft, and what the leader does about the votes. */
+export function aboutRaft(view) {
+  const { status, voters_target: target, nodes } = view;
   const decision = nodes.map((node) => node.report?.manager).filter(Boolean).toSorted((a, b) => b.at_ms - a.at_ms)[0];
-  const wanted = `${status.voters.length} of ${target} wanted votes are given. They are spread over zones first, then over hosts.`;
-  if (!decision) return wanted;
-  const [step, ...reason] = named(decision.decision, status.members).split(": ");
-  return `${wanted} ${step === "nothing" ? "No vote moves now" : `The leader's step is “${step}”`}: ${reason.join(": ")}.`;
+  const [step, ...reason] = decision ? named(decision.decision, view).split(": ") : [];
+  return sentences(
+    `Term ${number(status.raft.term)}, epoch ${status.cluster.epoch}, ${count(status.sessions, "session")}.`,
+    `The cluster has ${count(status.voters.length, "voter")} and aims for ${target}, spread over zones and then over hosts.`,
+    decision && `${step === "nothing" ? "The leader plans no change" : `The leader's next step is “${step}”`}: ${reason.join(": ")}.`,
+  );
 }
 
-/** What was lost since the processes began, each cause in its own words. */
-export function losses({ status }, figures) {
-  const name = (id) => status.members.find((member) => member.id === id)?.name ?? id;
+/** The messages that were lost since the processes started, by cause. */
+export function losses(view, figures) {
   const all = [];
-  // What a process has told stays true when it does not answer any more.
-  const reports = [...figures.processes.values()].map(({ report }) => report).filter(Boolean).toSorted(byName);
-  for (const report of reports) {
-    const { subscribers, slow, links } = report;
+  // A report stays true when its process no longer answers.
+  const reports = [...figures.processes].filter(([, { report }]) => report).map(([id, { report }]) => ({ ...report, name: nameOf(view, id) })).toSorted(byName);
+  for (const { name, subscribers, slow, links } of reports) {
     if (subscribers.lost_slow > 0 || subscribers.cut > 0) {
-      const worst = slow.filter(({ lost, queued }) => lost + queued > 0).map(({ channel, lost, queued }) => `“${channel}” (${lost.toLocaleString("en")} lost, ${queued.toLocaleString("en")} waiting)`);
+      const worst = slow.filter(({ lost, queued }) => lost + queued > 0).map(({ channel, lost, queued }) => `“${channel}” (${number(lost)} lost, ${number(queued)} waiting)`);
       all.push({
-        title: `${report.name}: ${[
+        title: `${name}: ${[
           subscribers.lost_slow > 0 && `slow subscribers lost ${count(subscribers.lost_slow, "message")}`,
-          subscribers.cut > 0 && `${count(subscribers.cut, "slow subscriber")} ${subscribers.cut === 1 ? "was" : "were"} cut off`,
+          subscribers.cut > 0 && `${count(subscribers.cut, "slow subscriber was", "slow subscribers were")} disconnected`,
         ].filter(Boolean).join(", and ")}`,
-        cause: `They read more slowly than messages came, until their queue was full.${worst.length > 0 ? ` Slowest now: ${list(worst)}.` : ""}`,
-        remedy: "Do less work for each message, subscribe to fewer channels, or want the latest message only.",
+        cause: `Messages arrived faster than they were read, and the queue filled up.${worst.length > 0 ? ` Slowest now: ${list(worst)}.` : ""}`,
+        remedy: "Do less work for each message, subscribe to fewer channels, or subscribe to the latest message only.",
       });
     }
     if (subscribers.lost_link > 0) {
-      const from = links.filter(({ missed }) => missed > 0).map(({ peer, missed }) => `${name(peer)} (${missed.toLocaleString("en")})`);
+      const from = links.filter(({ missed }) => missed > 0).map(({ peer, missed }) => `${number(missed)} from ${nameOf(view, peer)}`);
       all.push({
-        title: `${report.name}: ${count(subscribers.lost_link, "message was", "messages were")} lost on the way`,
-        cause: `A link broke or was too slow${from.length > 0 ? `. Missing from ${list(from)}` : ""}.`,
-        remedy: "Look at the network between these processes. Subscribers were told how many they missed.",
+        title: `${name}: ${count(subscribers.lost_link, "message was", "messages were")} lost in transit`,
+        cause: `A connection broke or was too slow${from.length > 0 ? `. Missing: ${list(from)}` : ""}.`,
+        remedy: "Check the network between these processes. Subscribers were told how many messages they missed.",
       });
     }
   }
-  const uncounted = reports.filter(({ subscribers }) => subscribers.lost_uncounted > 0);
-  if (uncounted.length > 0) {
+  if (reports.some(({ subscribers }) => subscribers.lost_uncounted > 0)) {
     all.push({
-      title: `An unknown number of messages was lost on ${list(uncounted.map((report) => report.name))}`,
-      cause: "Another process died with messages that it had not sent, or these were out of the cluster for a while.",
-      remedy: "Subscribers were told. They should read their state anew, for anything may be missing.",
+      title: "The last messages of a failed process may be missing",
+      cause: "A process died or dropped out of the cluster. Nobody can count what it had not yet sent or received.",
+      remedy: "Subscribers were notified. Code that keeps a copy of shared state should read it again.",
     });
   }
   return all;

@@ -24,7 +24,7 @@ function line(values, x, top) {
   }).join("");
 }
 
-/** The shortest of these spans, in minutes, that has room for all values. */
+/** The shortest of these spans, in minutes, that holds all values. */
 const SPANS = [1, 2, 5];
 
 /**

@@ -61,13 +61,15 @@ const SHAPES = {
   observer: "M8 2a6 6 0 1 0 .01 0z",
   joined: "M8 3v10M3 8h10",
   left: "M3 8h10",
+  moved: "M2 8h11.5M9.5 4l4 4-4 4",
   plain: "M7 2.5a4.5 4.5 0 1 0 .01 0zM10.3 10.3 14 14",
 };
-SHAPES.died = SHAPES.gone = SHAPES.bad;
-SHAPES.trouble = SHAPES.warn;
+SHAPES.died = SHAPES.gone = SHAPES.silent = SHAPES.bad;
+SHAPES.trouble = SHAPES.stalled = SHAPES.warn;
+SHAPES.running = SHAPES.good;
+SHAPES.leaving = SHAPES.left;
 SHAPES.votes = SHAPES.follower;
-SHAPES.formed = SHAPES.joined;
-SHAPES.moved = SHAPES.votes;
+SHAPES.formed = SHAPES.starting = SHAPES.joined;
 
 /** The shape of a state. The words beside it say the same. */
 export function icon(name) {

@@ -1,10 +1,29 @@
-// Makes rates, percentiles and judgements of speed out of the totals that processes tell.
-// Owns what this page remembers of earlier answers. Knows no elements. Invariant: a process that began anew starts from nothing.
+// Makes rates, percentiles and judgements of speed out of the totals that processes report, and writes figures as text.
+// Owns what this page remembers of earlier answers. Knows no elements. Invariant: a process that restarted starts from nothing.
 
 /** How far the charts go back, in milliseconds. */
 const CHARTED = 5 * 60_000;
 /** How many answers the judgement of speed goes back. */
 const ANSWERS = 8;
+
+// Making a format costs far more than using it.
+const NUMBERS = [0, 1].map((digits) => new Intl.NumberFormat("en", { maximumFractionDigits: digits }));
+const SIZES = [["GiB", 2 ** 30], ["MiB", 2 ** 20], ["KiB", 2 ** 10]];
+const SPANS = [["d", 86_400_000], ["h", 3_600_000], ["min", 60_000], ["s", 1000]];
+
+export const number = (value, digits = 0) => (value == null ? "–" : NUMBERS[digits].format(value));
+/** A number with a decimal place while it is small. */
+export const rough = (value) => number(value, value < 10 ? 1 : 0);
+export const count = (value, one, many = `${one}s`) => `${number(value)} ${value === 1 ? one : many}`;
+export const time = (ms) => (ms == null ? "–" : ms >= 1000 ? `${number(ms / 1000, 1)} s` : `${rough(ms)} ms`);
+export const clock = new Intl.DateTimeFormat([], { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" }).format;
+
+const inUnits = (units, format) => (value) => {
+  const [name, unit] = units.find(([, least]) => value >= least) ?? units.at(-1);
+  return value == null ? "–" : `${format(value / unit)} ${name}`;
+};
+export const size = inUnits(SIZES, rough);
+export const span = inUnits(SPANS, (value) => number(Math.max(0, Math.floor(value))));
 
 /** The time below which so many of the requests stayed, in microseconds; none without requests. */
 export function quantile(classes, counts, share) {
@@ -27,13 +46,17 @@ export class Figures {
   processes = new Map();
   /** One entry for each answer: time, requests, messages, delivered, median and p99. */
   series = [];
+  /** The rooms and players of each process, by its id; those that it had last if it is not running. */
+  loads = new Map();
 
   /** Takes an answer of `/page/cluster` in; `now` is in milliseconds. */
   take(view, now) {
     const sum = { at: now, requests: 0, messages: 0, delivered: 0, classes: view.classes.map(() => 0).concat(0) };
     for (const { id, micros, report, error } of view.nodes) {
       const known = this.processes.get(id) ?? { answers: [] };
-      known.answers = [...known.answers, error ? null : micros / 1000].slice(-ANSWERS);
+      // A process answers only once it is ready.
+      const isStarting = (view.processes[id]?.life ?? "starting") === "starting";
+      known.answers = error && isStarting ? [] : [...known.answers, error ? null : micros / 1000].slice(-ANSWERS);
       known.error = error;
       if (error) known.rates = undefined;
       if (report) this.#compare(known, report, sum);
@@ -49,6 +72,12 @@ export class Figures {
     this.began ??= now;
   }
 
+  /** Takes in the rooms by process of an answer of `/page/rooms`. */
+  takeRooms(groups, processes) {
+    for (const { id, state } of processes) if (state === "running") this.loads.delete(id);
+    for (const group of groups) if (group.node) this.loads.set(group.node, group);
+  }
+
   #compare(known, report, sum) {
     const before = known.report;
     known.report = report;
@@ -60,7 +89,8 @@ export class Figures {
       requests: rate((of) => of.requests.count),
       failed: rate((of) => of.requests.failed),
       processor: rate((of) => of.processor_ms ?? 0) / 10,
-      lost: rate((of) => of.subscribers.lost_slow + of.subscribers.lost_link + of.subscribers.lost_uncounted),
+      // Not `lost_uncounted`: that grows on all survivors at each death, and need not mean a loss.
+      lost: rate((of) => of.subscribers.lost_slow + of.subscribers.lost_link),
     };
     sum.requests += known.rates.requests;
     sum.messages += rate((of) => of.messages.published + of.messages.unreliable);

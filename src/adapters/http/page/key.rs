@@ -74,7 +74,7 @@ pub(super) async fn answer(State(node): State<Node>, Path(name): Path<String>) -
             owners: node.owners_of_key(database, &key),
         });
     }
-    let room = node.owners_of_elements(0, rooms::KEY).remove(&key);
+    let room = rooms::process_of(&node, &key);
     Json(Found { name, keys, room })
 }
 

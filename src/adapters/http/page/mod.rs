@@ -4,7 +4,7 @@
 //! GET /                         the page; its parts lie under /page/
 //! GET /page/cluster             all nodes at one glance, as JSON
 //! GET /page/history             what has happened of late
-//! GET /page/rooms/FROM[/FIND]   rooms of Colyseus, some from that one on, that have the text FIND
+//! GET /page/rooms/FROM[/FIND]   one page of the Colyseus rooms that match FIND
 //! GET /page/key/NAME            one key: type, expiry, owners
 //! ```
 //!
@@ -17,6 +17,7 @@ mod rooms;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::io;
 
 use axum::extract::{Path, State};
@@ -30,7 +31,7 @@ use serde::Serialize;
 use self::admission::{Admission, admit};
 use super::Config;
 use crate::node::config::Password;
-use crate::node::overview::{Happening, Told};
+use crate::node::overview::{Entry, Process, Told};
 use crate::node::status::Status;
 use crate::node::{Node, meter};
 
@@ -44,6 +45,7 @@ const FILES: &[(&str, &str, &str)] = &[
     ("page.js", SCRIPT, include_str!("page.js")),
     ("dom.js", SCRIPT, include_str!("dom.js")),
     ("figures.js", SCRIPT, include_str!("figures.js")),
+    ("processes.js", SCRIPT, include_str!("processes.js")),
     ("advice.js", SCRIPT, include_str!("advice.js")),
     ("charts.js", SCRIPT, include_str!("charts.js")),
     ("icon.svg", "image/svg+xml", include_str!("icon.svg")),
@@ -126,6 +128,8 @@ struct Cluster {
     /// The bounds of the classes of time in the reports, in microseconds.
     classes: &'static [u64],
     nodes: Vec<Told>,
+    /// The processes of the members, by the ids of their nodes.
+    processes: BTreeMap<String, Process>,
 }
 
 async fn cluster(State(node): State<Node>) -> Json<Cluster> {
@@ -135,9 +139,10 @@ async fn cluster(State(node): State<Node>) -> Json<Cluster> {
     let voters_target =
         u16::try_from(node.settings().get(crate::command::settings::Setting::VotersTarget))
             .unwrap_or(u16::MAX);
-    Json(Cluster { status, voters_target, classes: &meter::CLASSES, nodes })
+    let processes = node.processes().into_iter().map(|(id, it)| (id.to_string(), it)).collect();
+    Json(Cluster { status, voters_target, classes: &meter::CLASSES, nodes, processes })
 }
 
-async fn history(State(node): State<Node>) -> Json<Vec<Happening>> {
-    Json(node.history().await)
+async fn history(State(node): State<Node>) -> Json<Vec<Entry>> {
+    Json(node.entries().await)
 }

@@ -1,36 +1,29 @@
 // Asks the node that serves this page, and shows what it tells.
 // Owns the elements of the page and the rhythm of questions: none while the page is hidden. Invariant: it only reads.
 
-import { aboutVotes, advice, byName, inOrder, losses, named } from "./advice.js";
+import { aboutRaft, advice, byName, inOrder, losses, NEARLY_FULL } from "./advice.js";
 import { chart } from "./charts.js";
 import { h, icon, s, show, update, write } from "./dom.js";
-import { Figures } from "./figures.js";
+import { clock, count, Figures, number, rough, size, span, time } from "./figures.js";
+import { hasCrashed, isUnsure, isUp, named, nameOf, processesOf } from "./processes.js";
 
 const PAUSE = 2000;
 /** The pause once all has been well for `CALM_AFTER`. */
 const CALM_PAUSE = 5000;
 const CALM_AFTER = 20_000;
-const ROOMS_PAUSE = 10_000;
 /** How many rooms are shown at once; the node decides it. */
 const ROOMS = 25;
-/** For how long a process that is gone is shown. */
-const MOURNED = 15 * 60_000;
-const ROLES = { leader: "leads", follower: "votes", observer: "follows" };
+const STATES = { silent: "no answer", left: "left cleanly" };
+/** The kinds of events that only the switch “Raft details” shows. */
+const RAFT_EVENTS = ["leader", "votes"];
 
 const at = (id) => document.getElementById(id);
 const figures = new Figures();
 const rooms = { from: 0, find: "", asked: 0 };
-let happenings = -1;
-let happened = [];
+const history = { key: "", events: [] };
+/** The last answer of `/page/cluster`, with the events, the rooms and the processes to show. */
+let latest;
 let calmSince = Date.now();
-
-// Making a format costs far more than using it.
-const NUMBERS = [0, 1].map((digits) => new Intl.NumberFormat("en", { maximumFractionDigits: digits }));
-const number = (value, digits = 0) => (value == null ? "–" : NUMBERS[digits].format(value));
-const rate = (value) => number(value, value < 10 ? 1 : 0);
-const size = (bytes) => (bytes == null ? "–" : bytes >= 2 ** 30 ? `${number(bytes / 2 ** 30, 1)} GiB` : `${number(bytes / 2 ** 20)} MiB`);
-const time = (ms) => (ms == null ? "–" : ms >= 1000 ? `${number(ms / 1000, 1)} s` : `${number(ms, ms < 10 ? 1 : 0)} ms`);
-const clock = new Intl.DateTimeFormat([], { hour: "2-digit", minute: "2-digit", second: "2-digit", hourCycle: "h23" }).format;
 
 async function ask(path) {
   const answer = await fetch(path, { signal: AbortSignal.timeout(5000) });
@@ -47,117 +40,151 @@ function showAdvice(all) {
   show(at("advice"), all, () => all.map(notice));
 }
 
-/** One row for a process: each cell with its name, for narrow screens. */
-function row(view, member, hasZones, slow) {
-  const known = figures.processes.get(member.id);
-  const report = known?.error ? undefined : known?.report;
-  const isThere = member.alive && !known?.error;
-  const isSlow = slow.some(({ id }) => id === member.id);
-  const role = isThere ? ROLES[member.role] ?? "joins" : known?.error && member.alive ? "does not answer" : "gone";
-  const cell = (label, text, name = "number") => h("td", { class: name, "data-label": label }, text);
-  const host = hasZones && member.host ? h("small", {}, member.host) : null;
-  const isOwn = member.id === view.status.node.id;
-  const answers = isOwn || !isThere ? null : figures.answersIn(member.id);
-  return h("tr", { class: isThere ? undefined : "is-gone", "data-process": member.name },
-    h("td", { class: "name", title: `${member.id}, ${member.address}` }, member.name, host),
-    h("td", { class: `role${isThere ? "" : " is-bad"}` }, icon(isThere ? member.role ?? "observer" : "bad"), role, view.status.voters.includes(member.id) && !isThere ? ", still has a vote" : ""),
-    cell("answers in", isOwn && isThere ? "this one" : time(answers), `number${isSlow ? " is-warn" : ""}`),
-    cell("behind", report ? number(Math.max(report.raft.lag, report.lag_entries)) : "–"),
-    cell("requests/s", rate(known?.rates?.requests)),
-    cell("CPU", known?.rates ? `${number(known.rates.processor)} %` : "–"),
-    cell("memory", size(report?.memory)),
-    cell("bound", number(member.bound)),
-    cell("version", member.version || "–", ""));
+/** A share as a bar; the number beside it says the same. */
+const bar = (share) => s("svg", { class: "bar", viewBox: "0 0 100 4", preserveAspectRatio: "none", "aria-hidden": "true" },
+  s("rect", { width: 100, height: 4 }), s("rect", { width: Math.min(100, Math.max(0.5, share * 100)), height: 4 }));
+
+function showTotals({ status, shown, listing }) {
+  const tile = (name, title, figure, detail, { isWarning, share } = {}) => h("div", { id: `total-${name}`, class: isWarning ? "tile is-warn" : "tile" },
+    h("h2", {}, title), h("b", {}, figure), share === undefined ? null : bar(share), h("p", {}, detail));
+  const up = shown.filter(isUp);
+  const hosts = new Set(up.map(({ host }) => host)).size;
+  const unusual = [...Map.groupBy(shown.filter(({ state }) => state !== "running"), ({ state }) => state)];
+  const states = unusual.map(([state, all]) => `${number(all.length)} ${state === "silent" ? "not answering" : STATES[state] ?? state}`);
+  const kinds = listing.kinds.slice(0, 3).map(({ name, rooms: some }) => `${number(some)} ${name || "unnamed"}`);
+  const busiest = Math.max(0, ...listing.processes.map(({ players }) => players));
+  const { state_bytes: used, state_max_bytes: limit } = status;
+  const share = limit ? used / limit : undefined;
+  const game = [
+    tile("players", "Players", number(listing.players), busiest > 0 ? `${number(busiest)} on the busiest process` : "nobody is in a room"),
+    tile("rooms", "Rooms", number(listing.total), kinds.join(", ") + (listing.kinds.length > kinds.length ? " and more" : "") || "none listed"),
+  ];
+  update(at("totals"), ...(listing.is_game ? game : []),
+    tile("processes", "Processes", number(up.length), [`on ${count(hosts, "host")}`, ...states].join(", "), { isWarning: shown.some((process) => process.state === "stalled" || (!isUp(process) && process.state !== "left")) }),
+    tile("state", "State", size(used), limit ? `${share < 0.01 ? "under 1" : number(Math.floor(share * 100))} % of the ${size(limit)} limit` : "no limit yet", { isWarning: share >= NEARLY_FULL, share }));
+}
+
+/** The columns with figures. Each `text` gets a process that is up, its last report and its rates. */
+const COLUMNS = [
+  { title: "Players", only: "game", text: ({ load }) => number(load?.players) },
+  { title: "Rooms", only: "game", text: ({ load }) => number(load?.rooms) },
+  { title: "CPU", help: "100 % is one core", text: ({ rates }) => (rates ? `${number(rates.processor)} %` : "–") },
+  { title: "Memory", text: ({ report }) => size(report?.memory) },
+  { title: "Requests/s", help: "Reads and writes of the shared state", text: ({ rates }) => rough(rates?.requests) },
+  { title: "Ping", help: "The slowest recent round trip from the process that serves this page", text: ({ id }, view) => (id === view.status.node.id ? "–" : time(figures.answersIn(id))) },
+  { title: "Uptime", only: "plain", text: ({ report }) => span(report && report.at_ms - report.started_ms) },
+  { title: "Version", only: "plain", help: "The version of quorate", text: ({ version }) => version || "–" },
+  { title: "Role", only: "raft", help: "An observer has the whole state, but no vote", text: ({ role }) => role ?? "–" },
+  { title: "Lag", only: "raft", help: "Log entries that it has yet to apply", text: ({ report }) => number(report && Math.max(report.raft.lag, report.lag_entries)) },
+  { title: "Bound", only: "raft", help: "Keys, fields and members that are deleted when this process ends", text: ({ bound }) => number(bound) },
+];
+
+/** One row for a process. Each cell has the title of its column, for narrow screens. */
+function row(view, process, columns, isSlow) {
+  const { id, state, pid, host, zone, endedAt } = process;
+  const known = figures.processes.get(id);
+  const load = state === "stalled" ? undefined : figures.loads.get(id) ?? { rooms: 0, players: 0 };
+  const facts = { ...process, report: known?.error ? undefined : known?.report, rates: known?.rates, load };
+  const notes = [pid && `pid ${pid}`, zone && host !== process.title && host].filter(Boolean).map((note) => h("small", {}, note));
+  const last = [endedAt && `at ${clock(endedAt)}`, at("raft").checked && view.status.voters.includes(id) && "still has a vote"].filter(Boolean).join(", ");
+  const cells = isUp(process) ? columns.map(({ title, text }) => h("td", { class: "number", "data-label": title }, text(facts, view)))
+    : [h("td", { class: "quiet end", colspan: columns.length }, last)];
+  const mood = hasCrashed(process) || state === "silent" ? "is-bad" : state === "stalled" || isSlow ? "is-warn" : state;
+  return h("tr", { class: isUp(process) ? undefined : "is-gone", "data-process": process.name },
+    h("td", { class: "name", title: `Node ${id} at ${process.address}` }, process.title, " ", notes),
+    h("td", { class: `state ${mood}` }, icon(isSlow ? "warn" : state), isSlow ? "slow" : STATES[state] ?? state), cells);
 }
 
 function showProcesses(view) {
-  const { status } = view;
-  const hasZones = status.members.some((member) => member.zone);
-  const slow = figures.slow();
-  const place = (member) => (hasZones ? `Zone ${member.zone || "not named"}` : `Host ${member.host || "not named"}`);
-  const groups = Map.groupBy(status.members.toSorted(byName), place);
-  const bodies = [...groups].toSorted(([a], [b]) => inOrder(a, b)).map(([name, some]) => {
-    const alive = some.filter((member) => member.alive).length;
-    const all = alive === some.length ? `${alive} alive` : `${alive} of ${some.length} alive`;
-    return h("tbody", {}, h("tr", {}, h("th", { colspan: 9, scope: "rowgroup" }, name, " ", h("span", { class: alive === some.length ? "quiet" : "is-bad" }, all))), some.map((member) => row(view, member, hasZones, slow)));
+  const wanted = { game: view.listing.is_game, raft: at("raft").checked, plain: !at("raft").checked };
+  const columns = COLUMNS.filter(({ only }) => !only || wanted[only]);
+  const heads = columns.map(({ title, help }) => h("th", { scope: "col", class: "number" }, help ? h("abbr", { title: help }, title) : title));
+  const slow = new Set(figures.slow().map(({ id }) => id));
+  const hasZones = view.shown.some(({ zone }) => zone);
+  const place = ({ zone, host }) => (hasZones ? (zone ? `Zone ${zone}` : "No zone") : host ? `Host ${host}` : "Unknown host");
+  const groups = [...Map.groupBy(view.shown.toSorted(byName), place)].toSorted(([a], [b]) => inOrder(a, b));
+  const bodies = groups.map(([name, all]) => {
+    const up = all.filter(isUp).length;
+    const head = h("th", { colspan: columns.length + 2, scope: "rowgroup" }, name, " ", h("span", { class: "quiet" }, up === all.length ? `${up} up` : `${up} of ${all.length} up`));
+    return h("tbody", {}, h("tr", {}, head), all.map((process) => row(view, process, columns, process.state === "running" && slow.has(process.id))));
   });
-  const table = at("processes").querySelector("table");
-  update(table, table.tHead.cloneNode(true), ...bodies);
-  write(at("votes"), aboutVotes(view));
+  update(at("processes").querySelector("table"), h("thead", {}, h("tr", {}, h("th", { scope: "col" }, "Process"), h("th", { scope: "col" }, "Status"), heads)), ...bodies);
+  at("votes").hidden = !wanted.raft;
+  write(at("votes"), aboutRaft(view));
 }
 
 function showCharts() {
   const values = (name) => figures.series.map((point) => point[name]);
   const last = figures.series.at(-1) ?? {};
   const common = { ages: values("at").map((when) => (last.at - when) / 60_000) };
-  const perSecond = (value) => `${rate(value)}/s`;
+  const perSecond = (value) => `${rough(value)}/s`;
   const micros = (value) => time(value == null ? null : value / 1000);
   chart(at("chart-requests"), { ...common, title: "Requests", format: perSecond, lines: [{ name: "answered", values: values("requests"), text: perSecond(last.requests) }] });
   chart(at("chart-messages"), { ...common, title: "Messages", format: perSecond, lines: [
     { name: "published", values: values("messages"), text: perSecond(last.messages) }, { name: "delivered", values: values("delivered"), text: perSecond(last.delivered) }] });
-  chart(at("chart-latency"), { ...common, title: "Time of a request", format: micros, lines: [
-    { name: "99 of 100", values: values("slow"), text: micros(last.slow) }, { name: "median", values: values("median"), text: micros(last.median) }] });
+  chart(at("chart-latency"), { ...common, title: "Request latency", format: micros, lines: [
+    { name: "p99", values: values("slow"), text: micros(last.slow) }, { name: "median", values: values("median"), text: micros(last.median) }] });
 }
-
-/** A share as a bar; the number beside it says the same. */
-const bar = (share) => s("svg", { viewBox: "0 0 100 4", preserveAspectRatio: "none", "aria-hidden": "true" },
-  s("rect", { width: 100, height: 4 }), s("rect", { width: Math.max(0.5, share * 100), height: 4 }));
 
 function showKeys({ status }) {
   const kinds = Object.entries(status.keys).toSorted(([, a], [, b]) => b - a);
-  const all = kinds.reduce((sum, [, count]) => sum + count, 0);
+  const all = kinds.reduce((sum, [, some]) => sum + some, 0);
   show(at("keys").querySelector("dl"), kinds, () =>
-    kinds.length === 0 ? [h("dt", { class: "quiet" }, "There are none.")]
-      : kinds.flatMap(([kind, count]) => [h("dt", {}, kind), bar(count / all), h("dd", {}, number(count))]));
+    kinds.length === 0 ? [h("dt", { class: "quiet" }, "No keys.")]
+      : kinds.flatMap(([kind, some]) => [h("dt", {}, kind), bar(some / all), h("dd", {}, number(some))]));
 }
 
 function showLosses(view) {
   const all = losses(view, figures);
   show(at("messages").querySelector("div"), all, () =>
-    all.length === 0 ? [h("p", { class: "quiet" }, "None since these processes began: every subscriber got all its messages.")]
+    all.length === 0 ? [h("p", { class: "quiet" }, "None since these processes started.")]
       : all.map(({ title, cause, remedy }) => h("article", {}, h("h3", {}, title), h("p", {}, cause), h("p", {}, remedy))));
 }
 
-/** Leaves out the processes that are gone for long, left on purpose, or have begun anew under the same name. */
-function leaveOutOld({ status }) {
-  const current = status.members.filter((member) => member.alive || member.session || status.voters.includes(member.id));
-  const names = new Set(current.map((member) => member.name));
-  const isFresh = ({ at_ms: when, kind }) => ["died", "gone"].includes(kind) && when > Date.now() - MOURNED;
-  const isMissed = ({ name }) => !names.has(name) && happened.some((one) => isFresh(one) && one.text.startsWith(`${name} `));
-  // A process that died twice is missed once.
-  const missed = new Map(status.members.filter(isMissed).map((member) => [member.name, member]));
-  status.members = [...current, ...missed.values()];
+/** Asks for the events only when a node has a new one, or the sessions have changed. */
+async function askHistory({ nodes, status }) {
+  const key = JSON.stringify([nodes.map(({ report }) => report?.happenings), status.members.map(({ session }) => session)]);
+  if (key !== history.key) Object.assign(history, { events: await ask("page/history"), key });
+  return history.events;
 }
 
-async function showHistory(view) {
-  const count = view.nodes.reduce((sum, node) => sum + (node.report?.happenings ?? 0), 0);
-  if (count === happenings) return;
-  const all = await ask("page/history");
-  [happenings, happened] = [count, all];
+function showHistory(view) {
+  const isShown = (event) => !isUnsure(event, view.now) && (at("raft").checked || !RAFT_EVENTS.includes(event.kind));
+  const all = view.events.filter(isShown).map(({ at_ms: when, kind, text }) => [when, kind, named(text, view)]);
   const [items, nothing] = at("history").querySelectorAll("ol, p");
   nothing.hidden = all.length > 0;
-  show(items, all, () => all.map(({ at_ms: when, kind, text }) =>
-    h("li", { class: kind }, icon(kind), h("div", {}, h("time", { datetime: new Date(when).toISOString() }, clock(when)), named(text, view.status.members)))));
+  show(items, all, () => all.map(([when, kind, text]) =>
+    h("li", { class: kind }, icon(kind), h("span", {}, text), h("time", { datetime: new Date(when).toISOString() }, clock(when)))));
 }
 
-async function showRooms() {
-  rooms.asked = Date.now();
-  const find = rooms.find ? `/${encodeURIComponent(rooms.find)}` : "";
-  const told = await ask(`page/rooms/${rooms.from}${find}`);
-  at("rooms").hidden = told.total === 0;
-  write(at("rooms-summary"), `${number(told.players)} players in ${number(told.total)} rooms: ${told.kinds.slice(0, 8).map(({ name, rooms: count }) => `${number(count)} ${name || "unnamed"}`).join(", ")}`);
-  const body = (cells) => h("tr", {}, cells.map(([text, name]) => h("td", { class: name }, text)));
-  const state = (room) => [room.locked && "locked", room.private && "private"].filter(Boolean).map((word) => h("small", {}, word));
-  const fill = (table, key, rows) => {
-    const place = table.tBodies[0] ?? table.appendChild(h("tbody"));
-    show(place, key, rows);
+/** Asks for the rooms, and shows them unless a later question was asked meanwhile. */
+async function askRooms() {
+  const question = (rooms.asked += 1);
+  const listing = await ask(`page/rooms/${rooms.from}${rooms.find ? `/${encodeURIComponent(rooms.find)}` : ""}`);
+  if (question !== rooms.asked) return listing;
+  if (listing.rooms.length === 0 && rooms.from > 0) {
+    rooms.from = Math.max(0, Math.ceil(listing.found / ROOMS) - 1) * ROOMS;
+    return askRooms();
+  }
+  showRooms(listing);
+  return listing;
+}
+
+function showRooms(listing) {
+  at("rooms").hidden = listing.total === 0;
+  const fill = (id, rows) => {
+    at(id).hidden = rows.length === 0;
+    update(at(id).tBodies[0], ...rows.map((cells) => h("tr", {}, cells.map(([text, name]) => h("td", { class: name }, text)))));
   };
-  fill(at("rooms-list"), told.rooms, () => told.rooms.map((room) => body([[[h("code", {}, room.id), ...state(room)], "name"], [room.name], [`${number(room.clients)}${room.max ? ` of ${number(room.max)}` : ""}`, "number"], [room.process]])));
-  fill(at("rooms-processes"), told.processes, () => told.processes.map((group) => body([[group.name || "not named", "name"], [number(group.rooms), "number"], [number(group.players), "number"]])));
-  const last = Math.min(told.from + told.rooms.length, told.found);
-  write(at("rooms-place"), told.found === 0 ? "no such room" : `${number(told.from + 1)} to ${number(last)} of ${number(told.found)}`);
-  at("rooms-back").disabled = told.from === 0;
-  at("rooms-next").disabled = last >= told.found;
+  const flags = (room) => [room.locked && "locked", room.private && "private"].filter(Boolean).map((word) => h("small", {}, word));
+  const group = ({ name, rooms: some, players }) => [[name || "unnamed", "name"], [number(some), "number"], [number(players), "number"]];
+  fill("rooms-list", listing.rooms.map((room) => [[[h("code", {}, room.id), " ", ...flags(room)], "name"], [room.name], [`${number(room.clients)}${room.max ? ` of ${number(room.max)}` : ""}`, "number"], [room.process]]));
+  fill("rooms-kinds", listing.kinds.map(group));
+  fill("rooms-processes", listing.processes.filter(({ node }) => !node).map(group));
+  const last = Math.min(listing.from + listing.rooms.length, listing.found);
+  write(at("rooms-place"), listing.found === 0 ? "No room matches." : `${number(listing.from + 1)} to ${number(last)} of ${number(listing.found)}`);
+  Object.assign(at("rooms-back"), { disabled: listing.from === 0, hidden: listing.found <= ROOMS });
+  Object.assign(at("rooms-next"), { disabled: last >= listing.found, hidden: listing.found <= ROOMS });
 }
 
 const KINDS = { string: "bytes", list: "elements", set: "members", hash: "fields", zset: "members", stream: "entries" };
@@ -165,18 +192,18 @@ const KINDS = { string: "bytes", list: "elements", set: "members", hash: "fields
 /** What a key is, in sentences. */
 function describe({ name, keys, room }) {
   const all = keys.map(({ database, kind, expires_ms: left, length, bytes, owners }) => {
-    const names = Object.entries(owners).toSorted(([, a], [, b]) => b - a);
-    const bound = names.length === 0 ? "It belongs to no process: it stays until it is deleted."
-      : kind === "string" ? `It belongs to ${names.map(([owner]) => owner).join(", ")}, and is gone when that ends.`
-        : `Parts of it belong to ${names.slice(0, 10).map(([owner, count]) => `${owner} (${number(count)})`).join(", ")}${names.length > 10 ? " and others" : ""}, and are gone when these end.`;
+    const names = Object.entries(owners).toSorted(([, a], [, b]) => b - a).map(([owner, parts]) => [named(owner, latest), parts]);
+    const bound = names.length === 0 ? "It is not bound to a process."
+      : kind === "string" ? `It is bound to ${names.map(([owner]) => owner).join(", ")}, and is deleted when its owner ends.`
+        : `Parts of it are bound to ${names.slice(0, 10).map(([owner, parts]) => `${owner}: ${number(parts)}`).join(", ")}${names.length > 10 ? ", and others" : ""}. Each part is deleted when its owner ends.`;
     return {
       title: `${name}: a ${kind}${database > 0 ? ` in database ${database}` : ""}`,
       cause: `${length == null ? "" : `${number(length)} ${KINDS[kind] ?? "elements"}, about ${number(bytes)} bytes in memory. `}${left == null ? "It does not expire." : `It expires in ${time(left)}.`}`,
       remedy: bound,
     };
   });
-  if (room) all.push({ title: `${name}: a room`, cause: `It lives in ${room}, and is taken off the list when that ends.` });
-  return all.length > 0 ? all : [{ title: `${name}: no such key`, cause: "No database has it, and no room is called so." }];
+  if (room) all.push({ title: `${name}: a room`, cause: `It runs in ${named(room, latest)}.` });
+  return all.length > 0 ? all : [{ title: `${name}: no such key`, cause: "No key has this name, and no room has this id." }];
 }
 
 async function findKey(event) {
@@ -194,21 +221,25 @@ async function findKey(event) {
 
 async function look() {
   const view = await ask("page/cluster");
-  await showHistory(view);
-  leaveOutOld(view);
-  figures.take(view, Date.now());
   const { status } = view;
+  view.events = await askHistory(view);
+  // Asked last, so that it has no room of a process whose end the page knows of.
+  view.listing = await askRooms();
+  // Events have the time of the cluster, which the browser's clock may not have.
+  view.now = view.nodes.find(({ id }) => id === status.node.id).report.at_ms;
+  figures.take(view, Date.now());
+  latest = Object.assign(view, processesOf(view, view.events, (id) => figures.isSilent(id), view.now));
+  figures.takeRooms(view.listing.processes, view.shown);
   write(at("cluster"), status.cluster.id);
   document.title = `${status.cluster.id} · quorate`;
-  const alive = status.members.filter((member) => member.alive).length;
-  write(at("summary"), `${alive} ${alive === 1 ? "process" : "processes"}, ${number(status.sessions)} in session, term ${number(status.raft.term)}, epoch ${status.cluster.epoch}`);
-  write(at("seen"), `As ${status.node.name} sees it.`);
+  write(at("seen"), `Served by ${nameOf(view, status.node.id)}.`);
+  showTotals(view);
   showAdvice(advice(view, figures));
   showProcesses(view);
+  showHistory(view);
   showCharts();
   showKeys(view);
   showLosses(view);
-  if (Date.now() - rooms.asked >= ROOMS_PAUSE) await showRooms();
 }
 
 const pause = () => (Date.now() - calmSince < CALM_AFTER ? PAUSE : CALM_PAUSE);
@@ -218,10 +249,10 @@ async function keepLooking() {
     if (!document.hidden) {
       try {
         await look();
-        write(at("live"), `Live, every ${pause() / 1000} s.`);
+        write(at("live"), `Updated every ${pause() / 1000} s.`);
       } catch (error) {
-        write(at("live"), "Not live.");
-        showAdvice([{ level: "bad", title: "The node that serves this page does not answer", cause: `${error.message}. What stands below is old.`, remedy: "Open the page of another node, or run “quorate status”." }]);
+        write(at("live"), "Not updated.");
+        showAdvice([{ level: "bad", title: "The process that serves this page does not answer", cause: `${error.message}. The figures on this page are out of date.`, remedy: "The page keeps trying. You can also open the page of another process, or run “quorate status”." }]);
       }
     }
     await new Promise((resolve) => {
@@ -233,14 +264,19 @@ async function keepLooking() {
 
 function turn(by) {
   rooms.from = Math.max(0, rooms.from + by);
-  showRooms();
+  askRooms();
 }
 
+at("raft").addEventListener("change", () => {
+  if (!latest) return;
+  showProcesses(latest);
+  showHistory(latest);
+});
 at("find").addEventListener("submit", findKey);
 at("rooms-find").addEventListener("submit", (event) => event.preventDefault());
 at("rooms-text").addEventListener("input", (event) => {
   Object.assign(rooms, { from: 0, find: event.target.value.trim() });
-  showRooms();
+  askRooms();
 });
 at("rooms-back").addEventListener("click", () => turn(-ROOMS));
 at("rooms-next").addEventListener("click", () => turn(ROOMS));

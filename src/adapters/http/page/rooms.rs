@@ -1,7 +1,7 @@
 //! The rooms of a Colyseus fleet, as their processes list them.
 //!
-//! Owns what the page shows of a row. Does not know the driver that writes the rows. Invariant: however many rooms there are, so many
-//! go out at once; a row that cannot be read is counted.
+//! Owns what the page shows of a row. Does not know the driver that writes the rows. Invariants: an answer is bounded, however
+//! many rooms there are; it has no room of a process that is gone; a row that cannot be read is counted.
 //! Source: `@colyseus/redis-driver` 0.14 to 0.18: a hash `roomcaches` from room to JSON text.
 
 use std::borrow::Cow;
@@ -14,14 +14,18 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::command::{HashCommand, Operation, Reply, Request};
+use crate::ids::NodeId;
+use crate::node::overview::{Holder, Life, Process};
 use crate::node::{Consistency, Node};
 
 /// The hash that has the rows.
-pub(super) const KEY: &[u8] = b"roomcaches";
+const KEY: &[u8] = b"roomcaches";
+/// The hash in which each Colyseus process has a field from its start on, also without rooms.
+const PROCESSES_KEY: &[u8] = b"roomcount";
 
 /// How many rooms go out at once, and how many processes and kinds of rooms.
 const ROOMS_MAX: usize = 25;
-const GROUPS_MAX: usize = 200;
+const GROUPS_MAX: usize = 500;
 
 /// What is read of a row.
 #[derive(Debug, Deserialize)]
@@ -53,14 +57,16 @@ struct Room {
     max: Option<f64>,
     locked: bool,
     private: bool,
-    /// The node whose end takes the room off the list, or what the row says if it stays.
+    /// The name of its process; Colyseus' id of that if it does not embed a node.
     process: String,
 }
 
 /// Rooms that have something in common.
-#[derive(Debug, Default, PartialEq, Serialize)]
+#[derive(Debug, PartialEq, Serialize)]
 struct Group {
     name: String,
+    /// The id of the node, if this is a process that embeds one.
+    node: Option<String>,
     rooms: u64,
     players: u64,
 }
@@ -68,6 +74,8 @@ struct Group {
 /// All rooms at one glance, and some of them.
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Rooms {
+    /// Whether Colyseus uses this cluster.
+    is_game: bool,
     total: usize,
     players: u64,
     unreadable: usize,
@@ -79,6 +87,40 @@ pub(super) struct Rooms {
     rooms: Vec<Room>,
 }
 
+/// Who holds the rows, and what is known of those processes.
+#[derive(Default)]
+struct Owners {
+    holders: BTreeMap<Bytes, Holder>,
+    processes: BTreeMap<NodeId, Process>,
+}
+
+impl Owners {
+    fn read(node: &Node) -> Self {
+        Self { holders: node.holders(0, KEY), processes: node.processes() }
+    }
+
+    /// A row outlives its process until the session ends, which takes a leader.
+    fn is_gone(&self, room: &[u8]) -> bool {
+        let process = self.holders.get(room).and_then(|it| self.processes.get(&it.node));
+        process.is_some_and(|it| matches!(it.life, Life::Left | Life::Silent | Life::Died))
+    }
+
+    /// The node that runs in the process of a room, and its name.
+    fn of(&self, room: &[u8]) -> Option<(NodeId, Cow<'_, str>)> {
+        let node = self.holders.get(room).filter(|it| !it.is_client)?.node;
+        let name = self.processes.get(&node).map(|it| Cow::from(&it.name));
+        Some((node, name.unwrap_or_else(|| node.to_string().into())))
+    }
+}
+
+/// The name of the process that holds the row of a room.
+pub(super) fn process_of(node: &Node, room: &[u8]) -> Option<String> {
+    if Owners::read(node).is_gone(room) {
+        return None;
+    }
+    node.owners_of_elements(0, KEY).remove(room)
+}
+
 pub(super) async fn all(state: State<Node>, Path(from): Path<usize>) -> Json<Rooms> {
     found(state, Path((from, String::new()))).await
 }
@@ -87,53 +129,64 @@ pub(super) async fn found(
     State(node): State<Node>,
     Path((from, find)): Path<(usize, String)>,
 ) -> Json<Rooms> {
-    let command = HashCommand::GetAll { key: Bytes::from_static(KEY) };
-    let request = Request::One(Operation::new(0, command.into()));
-    let reply = node.read(&[request], Consistency::Local).await.unwrap_or_default().pop();
-    let Some(Reply::Map(words)) = reply else {
-        return Json(listed(&[], &BTreeMap::new(), from, ""));
+    let request = |key| {
+        let command = HashCommand::GetAll { key: Bytes::from_static(key) };
+        Request::One(Operation::new(0, command.into()))
     };
-    let texts: Vec<Bytes> = words
-        .into_iter()
-        .filter_map(|word| if let Reply::Bulk(text) = word { Some(text) } else { None })
-        .collect();
-    Json(listed(&texts, &node.owners_of_elements(0, KEY), from, &find))
+    let replies = node.read(&[KEY, PROCESSES_KEY].map(request), Consistency::Local).await;
+    let mut hashes = replies.unwrap_or_default().into_iter().map(texts);
+    let mut rooms = listed(&hashes.next().unwrap_or_default(), &Owners::read(&node), from, &find);
+    rooms.is_game |= hashes.next().is_some_and(|processes| !processes.is_empty());
+    Json(rooms)
 }
 
-/// Lays the rows out, those with most players first. `texts` has rooms and rows in turn, `owners` the nodes that rooms go with.
-fn listed(texts: &[Bytes], owners: &BTreeMap<Bytes, String>, from: usize, find: &str) -> Rooms {
+/// The fields and values of a hash, in turn.
+fn texts(reply: Reply) -> Vec<Bytes> {
+    let Reply::Map(words) = reply else { return Vec::new() };
+    let text = |word| if let Reply::Bulk(text) = word { Some(text) } else { None };
+    words.into_iter().filter_map(text).collect()
+}
+
+/// Lays the rows out, those with most players first. `texts` has rooms and rows in turn.
+fn listed(texts: &[Bytes], owners: &Owners, from: usize, find: &str) -> Rooms {
     let find = find.to_lowercase();
-    let (mut processes, mut kinds) = (BTreeMap::new(), BTreeMap::new());
-    let (mut players, mut unreadable) = (0u64, 0usize);
-    let mut found: Vec<(Row<'_>, &str)> = Vec::new();
+    let (mut processes, mut kinds) = (Groups::new(), Groups::new());
+    let (mut total, mut players, mut unreadable) = (0usize, 0u64, 0usize);
+    let mut found: Vec<(Row<'_>, Cow<'_, str>)> = Vec::new();
     for pair in texts.chunks_exact(2) {
         let [id, text] = pair else { continue };
+        if owners.is_gone(id) {
+            continue;
+        }
+        total = total.saturating_add(1);
         let Ok(row) = serde_json::from_slice::<Row<'_>>(text) else {
             unreadable = unreadable.saturating_add(1);
             continue;
         };
         players = players.saturating_add(row.clients);
-        let owner = owners.get(id).map(String::as_str);
-        add(&mut processes, owner.unwrap_or(&row.process_id), row.clients);
-        add(&mut kinds, &row.name, row.clients);
-        let names = [&*row.room_id, &*row.name, &*row.process_id, owner.unwrap_or_default()];
+        let (node, name) = owners.of(id).unzip();
+        let process = name.unwrap_or_else(|| row.process_id.clone());
+        add(&mut processes, (node, process.clone()), row.clients);
+        add(&mut kinds, (None, row.name.clone()), row.clients);
+        let names = [&row.room_id, &row.name, &row.process_id, &process];
         if find.is_empty() || names.iter().any(|name| name.to_lowercase().contains(&find)) {
-            found.push((row, owner.unwrap_or_default()));
+            found.push((row, process));
         }
     }
     found.sort_by(|(a, _), (b, _)| (b.clients, &a.room_id).cmp(&(a.clients, &b.room_id)));
     let count = found.len();
-    let room = |(row, owner): (Row<'_>, &str)| Room {
+    let room = |(row, process): (Row<'_>, Cow<'_, str>)| Room {
         id: row.room_id.into_owned(),
         name: row.name.into_owned(),
         clients: row.clients,
         max: row.max_clients,
         locked: row.locked,
         private: row.private,
-        process: if owner.is_empty() { row.process_id.into_owned() } else { owner.to_owned() },
+        process: process.into_owned(),
     };
     Rooms {
-        total: texts.len() / 2,
+        is_game: !texts.is_empty(),
+        total,
         players,
         unreadable,
         processes: largest(processes),
@@ -144,18 +197,22 @@ fn listed(texts: &[Bytes], owners: &BTreeMap<Bytes, String>, from: usize, find: 
     }
 }
 
-fn add(groups: &mut BTreeMap<String, Group>, name: &str, players: u64) {
-    if !groups.contains_key(name) {
-        groups.insert(name.to_owned(), Group { name: name.to_owned(), ..Group::default() });
-    }
-    if let Some(group) = groups.get_mut(name) {
-        group.rooms = group.rooms.saturating_add(1);
-        group.players = group.players.saturating_add(players);
-    }
+/// Rooms and players, by node and name.
+type Groups<'a> = BTreeMap<(Option<NodeId>, Cow<'a, str>), (u64, u64)>;
+
+fn add<'a>(groups: &mut Groups<'a>, key: (Option<NodeId>, Cow<'a, str>), clients: u64) {
+    let (rooms, players) = groups.entry(key).or_default();
+    (*rooms, *players) = (rooms.saturating_add(1), players.saturating_add(clients));
 }
 
-fn largest(groups: BTreeMap<String, Group>) -> Vec<Group> {
-    let mut groups: Vec<_> = groups.into_values().collect();
+fn largest(groups: Groups<'_>) -> Vec<Group> {
+    let groups = groups.into_iter().map(|((node, name), (rooms, players))| Group {
+        name: name.into_owned(),
+        node: node.map(|id| id.to_string()),
+        rooms,
+        players,
+    });
+    let mut groups: Vec<_> = groups.collect();
     groups.sort_by_key(|group| Reverse((group.rooms, group.players)));
     groups.truncate(GROUPS_MAX);
     groups
@@ -179,23 +236,33 @@ mod tests {
 
     #[test]
     fn fullest_rooms_come_first_and_a_page_at_once() {
-        let all = listed(&rows(250), &BTreeMap::new(), 0, "");
+        let all = listed(&rows(250), &Owners::default(), 0, "");
         assert_eq!((all.total, all.players, all.found, all.rooms.len()), (250, 31_125, 250, 25));
         assert_eq!((all.rooms[0].id.as_str(), all.rooms[0].clients), ("r249", 249));
         assert_eq!((all.processes.len(), all.kinds.len(), all.unreadable), (3, 2, 0));
-        let last = listed(&rows(250), &BTreeMap::new(), 240, "");
+        let last = listed(&rows(250), &Owners::default(), 240, "");
         assert_eq!((last.rooms.len(), last.rooms[9].id.as_str()), (10, "r0"));
-        assert!(listed(&rows(250), &BTreeMap::new(), usize::MAX, "").rooms.is_empty());
+        assert!(listed(&rows(250), &Owners::default(), usize::MAX, "").rooms.is_empty());
     }
 
     #[test]
-    fn rooms_are_found_by_their_names_and_shown_with_the_node_that_they_go_with() {
+    fn rooms_are_found_by_their_names_and_shown_with_their_process_unless_it_is_gone() {
         let mut texts = rows(10);
         texts.extend([Bytes::from("x"), Bytes::from("no row")]);
-        let owners = BTreeMap::from([(Bytes::from("r7"), "game-2".to_owned())]);
+        let mut owners = Owners::default();
+        for (room, number, is_client, life) in [
+            ("r7", 2, false, Life::Running),
+            ("r3", 2, true, Life::Running),
+            ("r1", 3, false, Life::Died),
+            ("r2", 4, false, Life::Silent),
+        ] {
+            let (node, name) = (NodeId::from_random(number), format!("game-{number}"));
+            owners.holders.insert(Bytes::from(room), Holder { node, is_client });
+            owners.processes.insert(node, Process { name, pid: None, life });
+        }
         let chats = listed(&texts, &owners, 0, "CHAT");
-        assert_eq!((chats.total, chats.unreadable, chats.found), (11, 1, 5));
+        assert_eq!((chats.total, chats.players, chats.unreadable, chats.found), (9, 42, 1, 4));
         let processes: Vec<_> = chats.rooms.iter().map(|room| room.process.as_str()).collect();
-        assert_eq!(processes, ["p0", "game-2", "p2", "p0", "p1"]);
+        assert_eq!(processes, ["p0", "game-2", "p2", "p0"]);
     }
 }

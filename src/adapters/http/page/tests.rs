@@ -1,6 +1,6 @@
 //! The page over real TCP, with a node of its own behind it.
 //!
-//! Owns what goes over the wire: paths, headers, shapes. Invariant: the node and the door end with the test.
+//! Owns what goes over the wire: paths, headers, shapes. Invariant: the node and its listener end with the test.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -68,6 +68,7 @@ async fn page_and_its_data_are_served_to_this_machine() {
         .await;
     let cluster = json(&server, "/page/cluster").await;
     assert_eq!(cluster["nodes"][0]["report"]["name"], "one");
+    assert_eq!(cluster["processes"][node.id().to_string()]["pid"], std::process::id());
     assert_eq!(cluster["status"]["keys"]["string"], 1);
     let rooms = json(&server, "/page/rooms/0/CHESS").await;
     assert_eq!((&rooms["total"], &rooms["rooms"][0]["process"]), (&1.into(), &"one".into()));
@@ -81,7 +82,7 @@ async fn page_and_its_data_are_served_to_this_machine() {
 }
 
 #[tokio::test]
-async fn password_file_that_cannot_be_read_or_is_empty_keeps_the_door_closed() {
+async fn password_file_that_cannot_be_read_or_is_empty_keeps_the_port_closed() {
     let folder = tempfile::tempdir().unwrap();
     let (node, _server) = open(&folder).await;
     let path = folder.path().join("password");

@@ -1,0 +1,73 @@
+// Decides which processes the page shows, what they are called, and in which state each one is.
+// Owns the step from members, reports and events to that. Knows no elements. Invariant: a process has one state on the whole page.
+
+/** For how long a process that crashed is shown. Gossip remembers it for as long by default. */
+export const CRASH_SHOWN_MS = 10 * 60_000;
+/** The end of a session without a known cause may still turn out to be a clean leave within this time. */
+const UNSURE_MS = 2000;
+
+/**
+ * @typedef {"starting" | "running" | "stalled" | "leaving" | "left" | "silent" | "died" | "gone"} State
+ * @typedef {{ id: string, name: string, host: string, alive: boolean, session: string | null }} Member
+ * @typedef {{ at_ms: number, kind: string, text: string, node?: string, rooms?: number }} Happening
+ * @typedef {{ id: string, report: { state: string, stalled_ms?: number | null } | null }} Answer
+ * @typedef {{ name: string, pid: number | null, life: State }} Known
+ * @typedef {{ status: { members: Member[], voters: string[] }, nodes: Answer[], processes: Record<string, Known> }} View
+ * @typedef {Member & { title: string, pid: number | null, state: State, endedAt?: number }} Process
+ */
+
+/** @param {{ state: State }} process */
+export const isUp = ({ state }) => ["starting", "running", "stalled", "leaving"].includes(state);
+/** @param {{ state: State }} process */
+export const hasCrashed = ({ state }) => state === "died" || state === "gone";
+/** @param {Happening} event @param {number} now */
+export const isUnsure = (event, now) => event.kind === "gone" && Math.abs(now - event.at_ms) < UNSURE_MS;
+
+/** @param {View} view @param {string} id */
+export const nameOf = ({ processes, status }, id) => processes[id]?.name ?? status.members.find((member) => member.id === id)?.name ?? id;
+
+/** Replaces the ids of nodes in a text by the names of their processes. @param {string} text @param {View} view */
+export const named = (text, view) => text.replace(/\b[0-9a-f]{13,}\b/g, (id) => nameOf(view, id));
+
+/** The state of a process that has a session, or has not had one yet. @param {Member} member @param {View} view @param {boolean} isSilent */
+function stateOf(member, view, isSilent) {
+  const report = view.nodes.find(({ id }) => id === member.id)?.report;
+  // Gossip learns of a new process after the log does.
+  const life = view.processes[member.id]?.life ?? (member.alive ? "starting" : "silent");
+  if (report?.stalled_ms != null) return "stalled";
+  if (report?.state === "leaving") return "leaving";
+  if (report?.state === "ready" && life === "starting") return "running";
+  if (life === "leaving" && !member.session) return "left";
+  return life === "running" && member.session && isSilent ? "silent" : life;
+}
+
+/**
+ * The processes that are in the cluster, still have a vote, or crashed of late and have no successor of the same name.
+ *
+ * @param {View} view
+ * @param {Happening[]} events the latest first
+ * @param {(id: string) => boolean} isSilent
+ * @param {number} now
+ * @returns {{ shown: Process[], crashed: Process[] }} `crashed` also has those with a successor
+ */
+export function processesOf(view, events, isSilent, now) {
+  const all = view.status.members.flatMap((member) => {
+    const { name = member.name, pid = null } = view.processes[member.id] ?? {};
+    const last = member.session ? undefined : events.find(({ node, kind }) => node === member.id && kind !== "moved");
+    const end = last?.kind === "joined" ? undefined : last;
+    if (end && isUnsure(end, now)) return [];
+    const state = /** @type {State} */ (end?.kind ?? stateOf(member, view, isSilent(member.id)));
+    return [{ ...member, name, title: name.replace(` (pid ${pid})`, ""), pid, state, endedAt: end?.at_ms }];
+  });
+  const crashed = all.filter((process) => hasCrashed(process) && now - (process.endedAt ?? now) < CRASH_SHOWN_MS);
+  crashed.sort((a, b) => (a.endedAt ?? now) - (b.endedAt ?? now));
+  /** @param {Process} process */
+  const isCurrent = (process) => isUp(process) || process.session || (process.state !== "left" && view.status.voters.includes(process.id));
+  // The host alone does not tell one process from another.
+  /** @param {Process} process */
+  const place = (process) => (process.title === process.host ? process.id : `${process.host} ${process.title}`);
+  const current = all.filter(isCurrent);
+  const taken = new Set(current.map(place));
+  const missed = new Map(crashed.filter((process) => !taken.has(place(process))).map((process) => [place(process), process]));
+  return { shown: [...current, ...missed.values()], crashed };
+}

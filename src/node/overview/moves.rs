@@ -1,0 +1,98 @@
+//! Rooms and other claims that went from one process to another.
+//!
+//! Owns what the new owner remembers of a move, and the one line for all moves from one process. Invariant: moves travel apart from the
+//! history, because a node of release 0.2.0 drops a whole history that has an unknown kind of event.
+
+use std::collections::BTreeSet;
+
+use serde::{Deserialize, Serialize};
+
+use super::history::{Entry, Kind};
+
+/// What the claims of rooms begin with.
+/// Source: `PREFIX` in `bindings/node/lib/colyseus/match.cjs`.
+pub(in crate::node) const ROOM_PREFIX: &str = "room:";
+
+/// Moves from one process that follow each other within so many milliseconds make one line.
+const TOGETHER_MS: u64 = 10_000;
+/// How many new owners a line names.
+const NAMED_MAX: usize = 2;
+
+/// Claims that one node took over from another at about the same time: all rooms, or none.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Move {
+    pub(super) at_ms: u64,
+    /// The id of the former owner.
+    pub(super) node: String,
+    /// The names of the former owner and the new one.
+    pub(super) from: String,
+    pub(super) to: String,
+    /// The name of the first claim.
+    pub(super) first: String,
+    pub(super) count: u64,
+}
+
+impl Move {
+    fn source(&self) -> (&str, bool) {
+        (&self.node, self.first.starts_with(ROOM_PREFIX))
+    }
+}
+
+/// Makes one event of each series of moves from one process.
+pub(super) fn summed(mut moves: Vec<Move>) -> Vec<Entry> {
+    moves.sort_by(|a, b| (a.source(), a.at_ms).cmp(&(b.source(), b.at_ms)));
+    let series =
+        moves.chunk_by(|a, b| a.source() == b.source() && b.at_ms.abs_diff(a.at_ms) <= TOGETHER_MS);
+    series.filter_map(line).collect()
+}
+
+fn line(series: &[Move]) -> Option<Entry> {
+    let Move { at_ms, node, from, first, .. } = series.last()?;
+    let count = series.iter().fold(0u64, |sum, it| sum.saturating_add(it.count));
+    let room = first.strip_prefix(ROOM_PREFIX);
+    let what = match (room, count) {
+        (Some(id), 1) => format!("room {id}"),
+        (Some(_), _) => format!("{count} rooms"),
+        (None, 1) => format!("claim {first}"),
+        (None, _) => format!("{count} claims"),
+    };
+    let owners = Vec::from_iter(series.iter().map(|it| it.to.as_str()).collect::<BTreeSet<_>>());
+    let to = match owners.len() {
+        ..=NAMED_MAX => owners.join(" and "),
+        many => format!("{many} processes"),
+    };
+    let text = format!("{what} moved from {from} to {to}");
+    let entry = Entry::new(*at_ms, Kind::Moved, format!("moved {node} {at_ms} {first}"), text);
+    Some(Entry { node: Some(node.clone()), rooms: room.map(|_| count), ..entry })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moves_from_one_process_make_one_line_for_rooms_and_one_for_other_claims() {
+        let moved = |at_ms, from: &str, to: &str, first: &str, count| {
+            let (node, from) = (from.to_owned(), from.to_owned());
+            Move { at_ms, node, from, to: to.to_owned(), first: first.to_owned(), count }
+        };
+        let lines = summed(vec![
+            moved(1_000, "a", "b", "room:1", 2),
+            moved(1_200, "a", "b", "cron", 1),
+            moved(6_000, "a", "b", "room:5", 2),
+            moved(1_500, "a", "c", "room:3", 2),
+            moved(90_000, "a", "c", "room:9", 1),
+            moved(2_000, "b", "c", "room:1", 1),
+            moved(2_000, "b", "d", "room:2", 1),
+            moved(2_000, "b", "e", "room:3", 1),
+        ]);
+        let lines: Vec<_> = lines.iter().map(|it| (it.happening.text.as_str(), it.rooms)).collect();
+        let expected = [
+            ("claim cron moved from a to b", None),
+            ("6 rooms moved from a to b and c", Some(6)),
+            ("room 9 moved from a to c", Some(1)),
+            ("3 rooms moved from b to 3 processes", Some(3)),
+        ];
+        assert_eq!(lines, expected);
+    }
+}
