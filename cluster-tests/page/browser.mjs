@@ -22,11 +22,21 @@ export async function launch() {
   return { browser, page, errors };
 }
 
+/** Takes `PATH.png` on a desktop and `PATH-phone.png` on a phone in the dark. Neither may scroll sideways. */
+export async function picture(page, path) {
+  for (const [suffix, viewport, scheme] of [["-phone", PHONE, "dark"], ["", DESK, "light"]]) {
+    await page.setViewport(viewport);
+    await page.emulateMediaFeatures([{ name: "prefers-color-scheme", value: scheme }]);
+    await page.screenshot({ path: `${path}${suffix}.png`, fullPage: true });
+    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${path}${suffix} must not scroll sideways`);
+  }
+}
+
 /** Waits until a part of the page has all these texts, and gives its whole text. */
 export async function says(page, part, ...texts) {
   const begin = performance.now();
   for (;;) {
-    const seen = await page.$eval(part, (element) => element.innerText);
+    const seen = await page.evaluate((selector) => document.querySelector(selector)?.innerText ?? "", part);
     if (texts.every((text) => seen.includes(text))) return seen;
     assert.ok(performance.now() - begin < PATIENCE, `${part} has no ${JSON.stringify(texts)} but ${JSON.stringify(seen)}`);
     await pause(100);

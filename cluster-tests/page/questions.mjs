@@ -1,4 +1,4 @@
-// Answers four questions of an operator from the page alone, in Chromium, against three real nodes: `node questions.mjs [folder]`.
+// Answers the questions of an operator from the page alone, in Chromium, against three real nodes: `node questions.mjs [folder]`.
 // With a folder, screenshots go there. Owns: the trouble that is made, and what the page must say about it. Does not own: the nodes
 // (`cluster-tests with`). Invariant: a question that is not answered within its time fails, and so does any error of the page.
 import assert from "node:assert/strict";
@@ -49,7 +49,7 @@ function slowDown(pid) {
 }
 
 try {
-  await shows("is all well", "#advice", "All is well", " leads");
+  await shows("is all well", "#advice", "All is well", "3 processes are running");
   await page.setViewport(PHONE);
   assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), "a phone must not scroll sideways");
   await page.setViewport(DESK);
@@ -59,7 +59,7 @@ try {
   for (let reply = ""; !reply.startsWith("+OK"); reply = `${await answer(client)}`) await say(client, "SET", "room:42", "full", "EX", "1000");
   await page.type("#key", "room:42");
   const asking = setInterval(() => page.$eval("#find", (form) => form.requestSubmit()), 1000);
-  await shows("who owns this key", "#found", "room:42: a string", `It belongs to ${names[far]}`, "It expires in");
+  await shows("who owns this key", "#found", "room:42: a string", `It is bound to ${names[far]}`, "It expires in");
   clearInterval(asking);
 
   const subscriber = connect(resps[far]);
@@ -68,18 +68,25 @@ try {
   subscriber.pause();
   client.resume();
   for (let sent = 0; sent < 64; sent += 1) await say(client, "PUBLISH", "news", "x".repeat(256 * 1024));
-  await shows("why were messages lost", "#messages", names[far], "cut off", "They read more slowly than messages came");
+  await shows("why were messages lost", "#messages", names[far], "disconnected", "Messages arrived faster than they were read");
 
   // A leader that is slow is replaced; one that follows stays slow.
   const lazy = (await status(https[far])).raft.role === "leader" ? third : far;
   const heal = slowDown(pids[lazy]);
-  await shows("which process is slow", "#advice", `${names[lazy]} is slow`, "little processor time");
+  await shows("which process is slow", "#advice", `${names[lazy]} is slow`, "little CPU");
   await heal();
 
   for (const place of [far, third]) process.kill(pids[place], "SIGSTOP");
   await shows("why are writes refused", "#advice", "Writes are refused: 1 of 3 voters answers, 2 are needed", names[far], names[third], "quorate recover");
   for (const place of [far, third]) process.kill(pids[place], "SIGCONT");
   await shows("is all well again", "#advice", "All is well");
+
+  await says(page, "#total-state", "limit");
+  const filler = connect(resps[near]);
+  for (let reply = ""; !reply.startsWith("+OK"); reply = `${await answer(filler)}`) await say(filler, "CONFIG", "SET", "maxmemory", "16mb");
+  filler.resume();
+  for (let key = 0; key < 14; key += 1) await say(filler, "SET", `big:${key}`, "x".repeat(1_000_000));
+  await shows("how full is the state", "#advice", "The state is nearly full", "of 16 MiB");
 
   assert.deepEqual(errors, [], "the page must have no errors");
 } finally {

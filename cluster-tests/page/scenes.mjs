@@ -9,7 +9,7 @@ import net from "node:net";
 import { tmpdir } from "node:os";
 import { createInterface } from "node:readline";
 import { setTimeout as pause } from "node:timers/promises";
-import { DESK, launch, PHONE, says } from "./browser.mjs";
+import { launch, picture, says } from "./browser.mjs";
 
 const [program, shots, seconds = 30] = process.argv.slice(2);
 const ZONES = ["east", "north", "west"];
@@ -81,14 +81,8 @@ const { browser, page, errors } = await launch();
 const open = ({ http }) => page.goto(`http://${http}/`);
 const chartsAreDrawn = () => page.waitForFunction(() => document.querySelector("#chart-requests path:last-child")?.getAttribute("d").split("L").length >= 4, { polling: 200 });
 
-async function picture(name) {
-  for (const [suffix, viewport, scheme] of [["", DESK, "light"], ["-phone", PHONE, "dark"]]) {
-    await page.setViewport(viewport);
-    await page.emulateMediaFeatures([{ name: "prefers-color-scheme", value: scheme }]);
-    await page.screenshot({ path: `${shots}/${name}${suffix}.png`, fullPage: true });
-    assert.ok(await page.evaluate(() => document.documentElement.scrollWidth <= innerWidth), `${name}${suffix} must not scroll sideways`);
-  }
-  await page.setViewport(DESK);
+async function shoot(name) {
+  await picture(page, `${shots}/${name}`);
   console.log(`ok    ${shots}/${name}.png`);
 }
 
@@ -128,8 +122,8 @@ try {
   let rest = play();
   await open(near);
   await chartsAreDrawn();
-  await says(page, "#advice", "All is well", "3 vote");
-  await picture("calm");
+  await says(page, "#advice", "All is well", "3 processes");
+  await shoot("calm");
   assert.doesNotMatch(await says(page, "#history"), /[0-9a-f]{13}/, "processes are called by their names");
   rest();
   await measure("3 nodes", near);
@@ -141,19 +135,20 @@ try {
   if (witness !== near) await open(witness);
   await chartsAreDrawn();
   kill(leader);
-  await says(page, "#history", `${leader.name} is gone`);
-  await says(page, "#advice", `${leader.name} (${leader.zone}) does not answer`);
-  await says(page, "#processes table", "leads");
-  await picture("leader-killed");
+  await says(page, "#history", `${leader.name} stopped answering`);
+  await says(page, "#advice", `${leader.name} in zone ${leader.zone} is gone`);
+  await page.click("#raft");
+  await says(page, "#processes table", "leader");
+  await shoot("leader-killed");
 
   await start(leader.place);
   for (let place = 3; place < 30; place += 1) await start(place);
   await says(page, "#advice", "All is well", "30 processes");
-  await picture("30-nodes");
+  await shoot("30-nodes");
 
   listRooms(5000);
-  await says(page, "#rooms-summary", "5,000 rooms");
-  await picture("5000-rooms");
+  await says(page, "#total-rooms b", "5,000");
+  await shoot("5000-rooms");
   rest();
   await measure("30 nodes and 5,000 rooms", witness);
 
@@ -161,9 +156,9 @@ try {
   await chartsAreDrawn();
   for (const node of nodes) if (node.zone === leader.zone) kill(node);
   await says(page, "#advice", `Zone ${leader.zone} is gone`);
-  await says(page, "#processes", "0 of 10 alive");
-  await says(page, "#rooms-summary", "in 3,33");
-  await picture("zone-lost");
+  await says(page, "#processes", "0 of 10 up");
+  await says(page, "#total-rooms b", "3,33");
+  await shoot("zone-lost");
   assert.doesNotMatch(await says(page, "#processes .is-gone"), / ms/, "the dead do not answer");
   assert.deepEqual(errors, [], "the page must have no errors");
 } finally {
