@@ -18,8 +18,6 @@ pub mod entry;
 pub mod expire;
 pub mod field_expire;
 pub mod glob;
-#[cfg(test)]
-mod golden;
 pub mod hash;
 pub mod inspect;
 pub mod key;
@@ -49,6 +47,8 @@ pub mod stream_id;
 mod stream_parse;
 pub mod string;
 pub mod table;
+#[cfg(test)]
+mod tests;
 
 use std::time::Duration;
 

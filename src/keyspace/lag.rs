@@ -90,8 +90,8 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use super::super::script::Script;
     use super::super::{Keyspace, Limits};
+    use crate::keyspace::tests::runner::Script;
 
     #[test]
     fn trimmed_entries_count_as_read_from_level_3_on() {

@@ -18,8 +18,6 @@ mod changes;
 mod chunks;
 mod claims;
 mod cluster;
-#[cfg(test)]
-mod collection_tests;
 mod counter;
 mod database;
 mod deadline;
@@ -55,8 +53,6 @@ mod rehearsal;
 mod removed;
 mod restore;
 mod sample;
-#[cfg(test)]
-mod script;
 mod script_store;
 mod scripts;
 mod sequence;

@@ -8,30 +8,16 @@ mod assembly;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod bind;
 mod bound;
-#[cfg(test)]
-mod bound_tests;
-#[cfg(test)]
-mod causal_tests;
-#[cfg(test)]
-mod claim_tests;
 mod claims;
-#[cfg(test)]
-mod clock_tests;
 pub mod config;
 mod doors;
-#[cfg(test)]
-mod durable_tests;
 mod error;
 pub mod events;
 mod features;
 mod fleet;
 mod gossip;
 mod held;
-#[cfg(test)]
-mod jobs_tests;
 mod lifecycle;
-#[cfg(test)]
-mod logged_message_tests;
 mod memory;
 mod messages;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -41,8 +27,6 @@ pub(crate) mod operator;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod overview;
 mod ports;
-#[cfg(test)]
-mod random_tests;
 mod reading;
 mod report;
 mod requests;
@@ -54,8 +38,6 @@ mod succession;
 pub(crate) mod system;
 #[cfg(test)]
 mod tests;
-#[cfg(test)]
-mod tunnel_tests;
 mod tunnels;
 
 use std::sync::atomic::{AtomicU16, Ordering};

@@ -10,7 +10,7 @@ use crate::command::Level;
 
 /// In each, the lines below `# Level N` came with that level, and those above the first such line with level 2.
 const FILES: &[&str] = &[
-    "src/command/golden.txt",
+    "src/command/tests/golden.txt",
     "src/consensus/tests/golden.txt",
     "src/keyspace/tests/golden.txt",
     "src/keyspace/tests/golden_format_1.txt",

@@ -175,7 +175,9 @@ pub(super) fn check_map(sources: &[Source]) -> Vec<Finding> {
         .iter()
         .filter_map(|source| source.path.rsplit_once('/'))
         .map(|(folder, _)| folder)
-        .filter(|folder| folder.starts_with("src/") && !folder.ends_with("/tests"))
+        .filter(|folder| {
+            folder.starts_with("src/") && !folder.split('/').any(|part| part == "tests")
+        })
         .collect();
     let named: BTreeSet<&str> =
         map.text.split('`').filter(|word| word.starts_with("src/")).collect();

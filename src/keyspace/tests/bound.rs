@@ -11,7 +11,7 @@ use crate::command::bound::Exchange;
 use crate::command::entry::Binding;
 use crate::command::{Action, BoundCommand, Command, Entry, Operation, Reply, Request, Watched};
 use crate::ids::{NodeId, Placement, SessionId};
-use crate::keyspace::script::{show, words};
+use crate::keyspace::tests::runner::{show, words};
 use crate::keyspace::{Event, Keyspace, Left, Limits, Outcome, Owner, Taken, TakenWhat};
 use crate::time::Timestamp;
 

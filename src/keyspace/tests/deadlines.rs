@@ -6,7 +6,7 @@
 use bytes::Bytes;
 
 use crate::command::{Action, Command, Entry, Operation, Reply, Request};
-use crate::keyspace::script::{Script, words};
+use crate::keyspace::tests::runner::{Script, words};
 use crate::keyspace::{Keyspace, Seen};
 use crate::time::{Timestamp, UnixOffset};
 

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::command::{Command, Operation, Reply, Request};
 use crate::keyspace::Limits;
-use crate::keyspace::script::{Script, show};
+use crate::keyspace::tests::runner::{Script, show};
 use crate::rdb::FileReader;
 
 /// Requests that write a key of every type, small and large, and those that show it.

@@ -8,8 +8,8 @@ use super::snapshot::{chunks, restore};
 use crate::codec;
 use crate::command::Reply;
 use crate::command::entry::Binding;
-use crate::keyspace::script::{Script, show};
 use crate::keyspace::snapshot::Item;
+use crate::keyspace::tests::runner::{Script, show};
 use crate::keyspace::{Taken, TakenWhat};
 use crate::time::Timestamp;
 

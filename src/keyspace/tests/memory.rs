@@ -14,7 +14,7 @@ use crate::keyspace::footprint::{
     BLOCK, COLLECTION, CONSUMER, DEADLINE, ELEMENT, FIELD, Footprint, GROUP, INTEGER, KEY, PENDING,
     STAKE,
 };
-use crate::keyspace::script::Script;
+use crate::keyspace::tests::runner::Script;
 use crate::keyspace::value::{Set, Value};
 use crate::keyspace::{Keyspace, Limits};
 use crate::time::Timestamp;
@@ -154,7 +154,7 @@ fn a_small_command_with_a_large_result_is_refused() {
     let Reply::Bulk(dump) = script.reply("DUMP list") else { panic!("no dump") };
     let command = Command::parse(&["RESTORE".into(), "new".into(), "0".into(), dump]).unwrap();
     let reply = script.keyspace.apply_request(script.at, &Request::One(Operation::new(0, command)));
-    assert!(is_refused(&crate::keyspace::script::show(&reply)), "{reply:?}");
+    assert!(is_refused(&crate::keyspace::tests::runner::show(&reply)), "{reply:?}");
     script.expect(&[("SET small value", "+OK"), ("SUNIONSTORE set set", ":121")]);
 }
 

@@ -7,6 +7,7 @@ mod bound_model;
 mod bridge;
 mod claims;
 mod cluster;
+pub(super) mod collections;
 mod deadlines;
 mod dump;
 mod fields;
@@ -14,13 +15,14 @@ mod large;
 mod memory;
 mod notifications;
 mod property;
+pub(super) mod runner;
 mod snapshot;
 mod sorted;
 mod streams;
 mod transactions;
 
+use self::runner::Script;
 use super::Limits;
-use super::script::Script;
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
 const SYNTAX: &str = "-ERR syntax error";

@@ -11,7 +11,7 @@ use super::property::{Step, entries, step};
 use super::snapshot::{chunks, restore};
 use crate::command::{Action, Command, DatabaseCommand, Entry, Reply, Request};
 use crate::keyspace::deadline::Deadline;
-use crate::keyspace::script::Script;
+use crate::keyspace::tests::runner::Script;
 use crate::keyspace::value::Value;
 use crate::keyspace::{Event, Flags, Keyspace, Limits, Notification, What};
 use crate::time::Timestamp;

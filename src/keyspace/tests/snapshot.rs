@@ -11,9 +11,9 @@ use crate::command::list::End;
 use crate::command::settings::Settings;
 use crate::command::{Action, Command, Entry, ListCommand, Operation, Request};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
-use crate::keyspace::script::{Script, words};
 use crate::keyspace::snapshot::{CHUNK_MAX, Item, Kind};
 use crate::keyspace::stakes::Stake;
+use crate::keyspace::tests::runner::{Script, words};
 use crate::keyspace::{Error, Keyspace, Limits, Owner, Restore};
 use crate::time::{Timestamp, UnixOffset};
 

@@ -10,8 +10,8 @@ use crate::command::entry::Binding;
 use crate::command::score::Score;
 use crate::command::{Command, ListCommand, Operation, Request};
 use crate::ids::{SessionId, WaitId};
-use crate::keyspace::script::{show, words};
 use crate::keyspace::snapshot::{Item, Kind};
+use crate::keyspace::tests::runner::{show, words};
 use crate::keyspace::{Left, Outcome, Owner, Taken, TakenWhat};
 
 const NONE: Binding = Binding::None;

@@ -16,8 +16,8 @@ use crate::command::{Action, Command, Operation, Reply, Request, StreamId};
 use crate::ids::SessionId;
 use crate::keyspace::Outcome;
 use crate::keyspace::entries::{Stream, Walk};
-use crate::keyspace::script::{Script, show, words};
 use crate::keyspace::snapshot::{Item, Kind};
+use crate::keyspace::tests::runner::{Script, show, words};
 use crate::time::UnixOffset;
 
 #[derive(Clone, Debug)]

@@ -4,7 +4,7 @@
 
 use crate::command::{Action, Command, Entry, Operation, Request};
 use crate::ids::{NodeId, Placement, SessionId};
-use crate::keyspace::script::{Script, words};
+use crate::keyspace::tests::runner::{Script, words};
 use crate::keyspace::{Event, Keyspace, Limits};
 use crate::time::Timestamp;
 

@@ -25,8 +25,6 @@
 mod held;
 mod noted;
 #[cfg(test)]
-mod property;
-#[cfg(test)]
 mod tests;
 mod unwanted;
 

@@ -6,8 +6,6 @@
 
 mod choice;
 #[cfg(test)]
-mod distance_tests;
-#[cfg(test)]
 mod tests;
 mod view;
 

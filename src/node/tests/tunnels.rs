@@ -8,8 +8,8 @@ use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
-use super::tests::{PATIENCE, address, ask, three};
-use super::*;
+use super::{PATIENCE, address, ask, three};
+use crate::node::*;
 use crate::transport::MemoryNetwork;
 use crate::tunnel::Error;
 

@@ -8,9 +8,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::tests::{PATIENCE, address, ask, config, hget, hset, run};
-use super::*;
+use super::{PATIENCE, address, ask, config, hget, hset, run};
 use crate::command::Reply;
+use crate::node::*;
 use crate::pubsub::Kind;
 use crate::storage::{Disk, SimDisk, Survival};
 use crate::time::{Clock, Timestamp};

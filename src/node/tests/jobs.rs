@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 
-use super::Node;
-use super::bound_tests::{bulk, three_by_rank, until};
-use super::tests::{PATIENCE, address, ask, command};
+use super::bound::{bulk, three_by_rank, until};
+use super::{PATIENCE, address, ask, command};
 use crate::command::Reply;
 use crate::command::entry::Operation;
+use crate::node::Node;
 use crate::transport::MemoryNetwork;
 
 fn pop() -> Operation {

@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{Keyspace, Limits};
 use crate::command::{Command, Operation, Reply, Request, Watched};
+use crate::keyspace::{Keyspace, Limits};
 use crate::time::Timestamp;
 
 /// A keyspace with a client and a clock.

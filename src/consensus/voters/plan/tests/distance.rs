@@ -2,8 +2,8 @@
 //!
 //! Owns who is far from whom. Invariant: each view is calm but for what its test names.
 
-use super::tests::{calm, id, ids, leave, place};
-use super::*;
+use super::{calm, id, ids, leave, place};
+use crate::consensus::voters::plan::*;
 
 #[test]
 fn votes_and_the_lead_go_where_most_of_the_fleet_is() {

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use super::Consistency;
-use super::tests::{ask, command, three};
+use super::{ask, command, three};
 use crate::command::{Operation, Reply, Request};
+use crate::node::Consistency;
 use crate::transport::MemoryNetwork;
 
 #[tokio::test(start_paused = true)]

@@ -12,13 +12,13 @@ mod walk;
 
 use bytes::Bytes;
 
-use super::{Keyspace, Limits};
 use crate::codec::double;
 use crate::command::{Command, Error, Operation, Reply, Request};
+use crate::keyspace::{Keyspace, Limits};
 use crate::time::Timestamp;
 
 /// A reply in one line: `1`, `"text"`, `nil`, `nil[]`, `[array]`, `{set}`, `%[map]`, `&[pairs]`, `OK`, `-ERR …`.
-pub(super) fn show(reply: &Reply) -> String {
+pub(crate) fn show(reply: &Reply) -> String {
     let join = |items: &[Reply]| items.iter().map(show).collect::<Vec<_>>().join(" ");
     match reply {
         Reply::Ok => "OK".to_owned(),
@@ -42,7 +42,7 @@ pub(super) fn show(reply: &Reply) -> String {
 }
 
 /// The words of a request; a word between `'` may be empty or hold spaces.
-pub(super) fn words(line: &str) -> Vec<Bytes> {
+pub(crate) fn words(line: &str) -> Vec<Bytes> {
     let quoted = line.split('\'').enumerate();
     quoted
         .flat_map(|(number, part)| match number % 2 {
@@ -54,12 +54,12 @@ pub(super) fn words(line: &str) -> Vec<Bytes> {
 }
 
 /// Parses a request.
-pub(super) fn operation(line: &str) -> Result<Operation, Error> {
+pub(crate) fn operation(line: &str) -> Result<Operation, Error> {
     Ok(Operation::new(0, Command::parse(&words(line))?))
 }
 
 /// Asks one request, outside any session.
-pub(super) fn ask(keyspace: &mut Keyspace, line: &str) -> Reply {
+pub(crate) fn ask(keyspace: &mut Keyspace, line: &str) -> Reply {
     match operation(line) {
         Ok(operation) => keyspace.apply_request(Timestamp::ZERO, &Request::One(operation)),
         Err(error) => Reply::Error(error),
@@ -67,7 +67,7 @@ pub(super) fn ask(keyspace: &mut Keyspace, line: &str) -> Reply {
 }
 
 /// Runs requests against a new keyspace and compares each reply. Reads are asked both ways, through `apply` and `read`.
-pub(super) fn check(script: &str) {
+pub(crate) fn check(script: &str) {
     let mut keyspace = Keyspace::new(Limits::default());
     for line in script.lines().map(str::trim).filter(|line| !line.is_empty()) {
         let (request, expected) = line.split_once(" => ").unwrap();

@@ -5,14 +5,14 @@
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 
-use super::super::*;
 use super::SUBSCRIBERS;
 use crate::pubsub::arrivals::{Arrivals, StreamId};
+use crate::pubsub::interest::*;
 use crate::pubsub::table::{Limits as TableLimits, Table};
 use crate::pubsub::wire::Hello;
 
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Frame {
+pub(crate) enum Frame {
     Message {
         number: u64,
         said: u64,
@@ -28,52 +28,52 @@ pub(super) enum Frame {
 }
 
 #[derive(Clone, Debug)]
-pub(super) enum Answer {
+pub(crate) enum Answer {
     Prune(Name),
     Graft(u64, Vec<Name>),
 }
 
 #[derive(Debug)]
-pub(super) struct ModelLane {
-    pub(super) number: u64,
-    pub(super) attempt: u64,
-    pub(super) next: u64,
-    pub(super) told: u64,
-    pub(super) waiting: VecDeque<Frame>,
+pub(crate) struct ModelLane {
+    pub(crate) number: u64,
+    pub(crate) attempt: u64,
+    pub(crate) next: u64,
+    pub(crate) told: u64,
+    pub(crate) waiting: VecDeque<Frame>,
     /// The stream that the publisher takes for open.
-    pub(super) stream: Option<usize>,
+    pub(crate) stream: Option<usize>,
 }
 
 #[derive(Debug)]
-pub(super) struct Stream {
-    pub(super) pair: (usize, usize),
+pub(crate) struct Stream {
+    pub(crate) pair: (usize, usize),
     /// Taken when it is heard.
-    pub(super) hello: Option<Hello>,
-    pub(super) forward: VecDeque<Frame>,
-    pub(super) back: VecDeque<Answer>,
-    pub(super) is_cut: bool,
+    pub(crate) hello: Option<Hello>,
+    pub(crate) forward: VecDeque<Frame>,
+    pub(crate) back: VecDeque<Answer>,
+    pub(crate) is_cut: bool,
     /// What the listener calls it, while it hears it.
-    pub(super) heard: Option<StreamId>,
+    pub(crate) heard: Option<StreamId>,
 }
 
 #[derive(Debug)]
-pub(super) struct Node {
-    pub(super) generation: u64,
-    pub(super) is_stopped: bool,
-    pub(super) last_number: u64,
-    pub(super) interest: Interest,
-    pub(super) arrivals: Arrivals,
-    pub(super) table: Table<()>,
-    pub(super) subscribers: Vec<SubscriberId>,
+pub(crate) struct Node {
+    pub(crate) generation: u64,
+    pub(crate) is_stopped: bool,
+    pub(crate) last_number: u64,
+    pub(crate) interest: Interest,
+    pub(crate) arrivals: Arrivals,
+    pub(crate) table: Table<()>,
+    pub(crate) subscribers: Vec<SubscriberId>,
     /// The streams heard, by publisher.
-    pub(super) ways_back: BTreeMap<usize, usize>,
+    pub(crate) ways_back: BTreeMap<usize, usize>,
     /// The starts of the publishers that a stream was heard from.
-    pub(super) heard: BTreeMap<usize, u64>,
+    pub(crate) heard: BTreeMap<usize, u64>,
 }
 
 /// A subscription and whether it has resolved.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Effect {
+pub(crate) enum Effect {
     Pending(Ticket),
     Resolved,
     GivenUp,
@@ -81,39 +81,39 @@ pub(super) enum Effect {
 
 /// That a subscriber must get a message, or be told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Debt {
-    pub(super) listener: usize,
-    pub(super) subscriber: SubscriberId,
-    pub(super) publisher: usize,
-    pub(super) said: u64,
+pub(crate) struct Debt {
+    pub(crate) listener: usize,
+    pub(crate) subscriber: SubscriberId,
+    pub(crate) publisher: usize,
+    pub(crate) said: u64,
 }
 
 /// What has happened, so that the test knows that it tests something.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
-    pub(super) prunes: Cell<u64>,
-    pub(super) waits: Cell<u64>,
-    pub(super) acknowledged: Cell<u64>,
-    pub(super) cut_off: Cell<u64>,
-    pub(super) room: Cell<u64>,
-    pub(super) debts: Cell<u64>,
-    pub(super) tells: Cell<u64>,
-    pub(super) stale: Cell<u64>,
+pub(crate) struct Seen {
+    pub(crate) prunes: Cell<u64>,
+    pub(crate) waits: Cell<u64>,
+    pub(crate) acknowledged: Cell<u64>,
+    pub(crate) cut_off: Cell<u64>,
+    pub(crate) room: Cell<u64>,
+    pub(crate) debts: Cell<u64>,
+    pub(crate) tells: Cell<u64>,
+    pub(crate) stale: Cell<u64>,
 }
 
-pub(super) fn more(counter: &Cell<u64>) {
+pub(crate) fn more(counter: &Cell<u64>) {
     counter.set(counter.get() + 1);
 }
 
-pub(super) fn id(place: usize) -> NodeId {
+pub(crate) fn id(place: usize) -> NodeId {
     NodeId::from_random(place as u64 + 1)
 }
 
-pub(super) fn place(id: NodeId) -> usize {
+pub(crate) fn place(id: NodeId) -> usize {
     usize::try_from(id.as_u64() - 1).unwrap()
 }
 
-pub(super) fn node(limits: Limits, generation: u64) -> Node {
+pub(crate) fn node(limits: Limits, generation: u64) -> Node {
     let table_limits = TableLimits { name: 16, per_subscriber: 16, all: 64 };
     let mut table = Table::new(table_limits);
     let subscribers = (0..SUBSCRIBERS).map(|_| table.add(())).collect();

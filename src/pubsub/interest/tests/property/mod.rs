@@ -12,7 +12,7 @@ use proptest::test_runner::{Config as Cases, RngAlgorithm, TestRng, TestRunner};
 
 use self::parts::{Effect, Seen};
 use self::world::World;
-use super::*;
+use crate::pubsub::interest::*;
 
 const NODES: usize = 3;
 const SUBSCRIBERS: usize = 2;

@@ -10,9 +10,9 @@ use tokio::time::{Instant, sleep};
 
 use crate::command::{ClaimCommand, Command, Reply};
 use crate::host::{MemoryHost, Place};
-use crate::node::bound_tests::{bulk, until};
 use crate::node::config::LostMajority;
 use crate::node::status::{Role, State};
+use crate::node::tests::bound::{bulk, until};
 use crate::node::tests::{PATIENCE, ask, command, config};
 use crate::node::{Config, Node, Parts};
 use crate::storage::SimDisk;

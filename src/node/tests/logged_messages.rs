@@ -7,9 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::Node;
-use super::tests::{PATIENCE, ask, run, three};
+use super::{PATIENCE, ask, run, three};
 use crate::command::{Command, Reply};
+use crate::node::Node;
 use crate::pubsub::{Kind, Subscriber};
 use crate::transport::{Link, MemoryNetwork};
 

@@ -7,17 +7,17 @@ use crate::keyspace::{Event, Keyspace, Limits};
 use crate::time::Timestamp;
 
 /// A keyspace with two sessions, which are applied to through the log.
-pub(super) struct Log {
-    pub(super) keyspace: Keyspace,
-    pub(super) index: u64,
-    pub(super) now: Timestamp,
+pub(crate) struct Log {
+    pub(crate) keyspace: Keyspace,
+    pub(crate) index: u64,
+    pub(crate) now: Timestamp,
 }
 
-pub(super) const ONE: SessionId = SessionId(1);
-pub(super) const TWO: SessionId = SessionId(2);
+pub(crate) const ONE: SessionId = SessionId(1);
+pub(crate) const TWO: SessionId = SessionId(2);
 
 impl Log {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let keyspace = Keyspace::new(Limits::default());
         let mut log = Self { keyspace, index: 0, now: Timestamp::ZERO };
         assert_eq!((log.open(1), log.open(2)), (ONE, TWO));
@@ -25,21 +25,21 @@ impl Log {
     }
 
     /// Opens the session of a node.
-    pub(super) fn open(&mut self, nonce: u64) -> SessionId {
+    pub(crate) fn open(&mut self, nonce: u64) -> SessionId {
         let placement = Placement::new("n", "127.0.0.1:1".parse().unwrap());
         let node = NodeId::from_random(nonce);
         self.apply(Action::Open { nonce, node, placement });
         SessionId(self.index)
     }
 
-    pub(super) fn apply(&mut self, action: Action) -> (Event, Vec<(WaitId, Reply)>) {
+    pub(crate) fn apply(&mut self, action: Action) -> (Event, Vec<(WaitId, Reply)>) {
         self.index += 1;
         let outcome = self.keyspace.apply(self.index, &Entry { at: self.now, action });
         (outcome.event, outcome.served)
     }
 
     /// Applies one request of a session; gives its reply, and `number: reply` of each wait that was served.
-    pub(super) fn request(
+    pub(crate) fn request(
         &mut self,
         session: SessionId,
         request: Request,
@@ -48,7 +48,7 @@ impl Log {
         (show(&reply), served)
     }
 
-    pub(super) fn ask(&mut self, session: SessionId, request: Request) -> (Reply, Vec<String>) {
+    pub(crate) fn ask(&mut self, session: SessionId, request: Request) -> (Reply, Vec<String>) {
         let last =
             self.keyspace.sessions().get(&session).map_or(0, |session| session.last_serial());
         let (serial, requests) = (last + 1, vec![request]);
@@ -61,7 +61,7 @@ impl Log {
     }
 
     /// The same for a request in words; several between `;` are a transaction.
-    pub(super) fn run(&mut self, session: SessionId, line: &str) -> (String, Vec<String>) {
+    pub(crate) fn run(&mut self, session: SessionId, line: &str) -> (String, Vec<String>) {
         let mut operations: Vec<_> =
             line.split(';').map(|line| operation(line.trim()).unwrap()).collect();
         let request = match operations.len() {
@@ -81,7 +81,7 @@ impl Log {
         }
     }
 
-    pub(super) fn end_wait(&mut self, wait: WaitId, unblocked: bool) -> (String, Vec<String>) {
+    pub(crate) fn end_wait(&mut self, wait: WaitId, unblocked: bool) -> (String, Vec<String>) {
         let command = Command::List(ListCommand::EndWait { wait, unblocked });
         self.request(TWO, Request::One(Operation::new(0, command)))
     }

@@ -5,30 +5,30 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use super::super::*;
 use super::parts::{
     Answer, Debt, Effect, Frame, ModelLane, Node, Seen, Stream, id, more, node, place,
 };
 use super::{NAMES, NODES, SUBSCRIPTIONS, Step};
 use crate::command::glob;
 use crate::pubsub::arrivals::{Gap, StreamId};
+use crate::pubsub::interest::*;
 use crate::pubsub::wire::Hello;
 
-pub(super) struct World<'a> {
+pub(crate) struct World<'a> {
     limits: Limits,
     seen: &'a Seen,
     nodes: Vec<Node>,
     lanes: BTreeMap<(usize, usize), ModelLane>,
     streams: Vec<Stream>,
     /// By node, subscriber and place in the subscriptions.
-    pub(super) effects: BTreeMap<(usize, SubscriberId, usize), Effect>,
-    pub(super) debts: BTreeSet<Debt>,
+    pub(crate) effects: BTreeMap<(usize, SubscriberId, usize), Effect>,
+    pub(crate) debts: BTreeSet<Debt>,
     said: u64,
-    pub(super) told: u64,
+    pub(crate) told: u64,
 }
 
 impl<'a> World<'a> {
-    pub(super) fn new(limits: Limits, seen: &'a Seen) -> Self {
+    pub(crate) fn new(limits: Limits, seen: &'a Seen) -> Self {
         let nodes = (0..NODES).map(|_| node(limits, 1)).collect();
         let (lanes, streams, effects, debts) = Default::default();
         let (said, told) = (0, 0);
@@ -51,7 +51,7 @@ impl<'a> World<'a> {
         self.nodes[node].last_number
     }
 
-    pub(super) fn play(&mut self, step: Step) {
+    pub(crate) fn play(&mut self, step: Step) {
         match step {
             Step::Subscribe(node, own, name) => self.subscribe(node, own, name),
             Step::Unsubscribe(node, own, name) => self.unsubscribe(node, own, name),
@@ -480,7 +480,7 @@ impl<'a> World<'a> {
     // --- The end.
 
     /// Everything that broke is noticed and mended, and everything that waits arrives.
-    pub(super) fn settle(&mut self) {
+    pub(crate) fn settle(&mut self) {
         for node in 0..NODES {
             if self.nodes[node].is_stopped {
                 self.restart(node);
@@ -498,7 +498,7 @@ impl<'a> World<'a> {
         }
     }
 
-    pub(super) fn check_bounds(&self) {
+    pub(crate) fn check_bounds(&self) {
         for node in &self.nodes {
             node.interest.held.check(self.limits);
             node.interest.noted.check(self.limits);
@@ -506,12 +506,12 @@ impl<'a> World<'a> {
     }
 
     /// Tells whether nobody waits, and nothing is owed.
-    pub(super) fn is_quiet(&self) -> bool {
+    pub(crate) fn is_quiet(&self) -> bool {
         self.nodes.iter().all(|node| node.interest.noted.is_quiet())
     }
 
     /// Nothing is withheld from a node that does not know it, nor from one that wants it.
-    pub(super) fn check_notes(&self) {
+    pub(crate) fn check_notes(&self) {
         for (from, to) in Self::pairs() {
             for (kind, channel) in NAMES {
                 if self.nodes[from].interest.pruners(kind, channel).contains(&id(to)) {

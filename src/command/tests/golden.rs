@@ -8,19 +8,19 @@ use std::fmt::Write as _;
 
 use bytes::Bytes;
 
-use super::bound::Exchange;
-use super::bridge::{BridgeMark, Primary, StreamPlace};
-use super::cluster::{Agreement, Capacity};
-use super::entry::Binding;
-use super::expire::Expiry;
-use super::reply::Message;
-use super::script::{Ran, Write, Written};
-use super::settings::Settings;
-use super::{
+use crate::codec;
+use crate::command::bound::Exchange;
+use crate::command::bridge::{BridgeMark, Primary, StreamPlace};
+use crate::command::cluster::{Agreement, Capacity};
+use crate::command::entry::Binding;
+use crate::command::expire::Expiry;
+use crate::command::reply::Message;
+use crate::command::script::{Ran, Write, Written};
+use crate::command::settings::Settings;
+use crate::command::{
     Action, BoundCommand, Command, Entry, Error, KeyCommand, Level, ListCommand, Operation, Reply,
     Request, ScriptCommand, Watched,
 };
-use crate::codec;
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::rdb::{self, Stream, StreamId};
 use crate::time::{Timestamp, UnixOffset};
@@ -55,7 +55,7 @@ fn agree() -> Action {
 }
 
 fn path() -> std::path::PathBuf {
-    std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/command/golden.txt")
+    std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("src/command/tests/golden.txt")
 }
 
 fn hex(bytes: &[u8]) -> String {
@@ -126,11 +126,11 @@ fn exchange() -> BoundCommand {
 
 fn publish() -> Command {
     let message = Message { is_sharded: true, channel: "c".into(), payload: "p".into() };
-    Command::Publish(super::PublishCommand::Send(message))
+    Command::Publish(crate::command::PublishCommand::Send(message))
 }
 
 fn claims() -> [(&'static str, Bytes); 5] {
-    use super::ClaimCommand::{Finish, RaiseEpochs, Release, Save, Take};
+    use crate::command::ClaimCommand::{Finish, RaiseEpochs, Release, Save, Take};
     let (name, state) = (|| Bytes::from("n"), || Bytes::from("s"));
     let commands = [
         ("@take", Take { name: name(), keep: std::time::Duration::from_millis(1500) }),

@@ -2,6 +2,16 @@
 //!
 //! Owns the scenarios that need every room. Invariant: every wait has a deadline.
 
+pub(super) mod bound;
+mod causal;
+mod claims;
+mod clock;
+mod durable;
+mod jobs;
+mod logged_messages;
+mod random;
+mod tunnels;
+
 use std::net::SocketAddr;
 use std::time::Duration;
 

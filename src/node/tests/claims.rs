@@ -6,9 +6,9 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::time::{sleep, timeout};
 
-use super::bound_tests::three_by_rank;
-use super::tests::{PATIENCE, address, three};
-use super::*;
+use super::bound::three_by_rank;
+use super::{PATIENCE, address, three};
+use crate::node::*;
 use crate::transport::MemoryNetwork;
 
 /// Asks until the node has the name.

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 use tokio::time::timeout;
 
-use super::tests::{PATIENCE, hget, hset, run, three};
-use super::*;
+use super::{PATIENCE, hget, hset, run, three};
 use crate::command::{Operation, Reply, Request};
+use crate::node::*;
 use crate::pubsub::{Kind, Subscriber};
 use crate::transport::{Link, MemoryNetwork};
 

@@ -2,6 +2,8 @@
 //!
 //! Owns the examples. Does not play faults at random. Invariant: every action that a rule gives is seen here once.
 
+mod property;
+
 use super::*;
 use crate::pubsub::table::{Limits as TableLimits, Table};
 

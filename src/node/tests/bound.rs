@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::bind::{Bind, BindTo};
-use super::tests::{PATIENCE, address, ask, command, config, node, run, start, three};
-use super::*;
+use super::{PATIENCE, address, ask, command, config, node, run, start, three};
 use crate::command::{Operation, Reply, Request};
+use crate::node::bind::{Bind, BindTo};
+use crate::node::*;
 use crate::pubsub::{Cause, Delivery, Kind, Lost, Subscriber};
 use crate::transport::MemoryNetwork;
 
@@ -27,7 +27,7 @@ async fn write_as(node: &Node, client: &crate::consensus::Client, words: &str) {
 }
 
 /// Waits until a question has this answer on a node.
-pub(super) async fn until(node: &Node, words: &str, expected: &Reply) {
+pub(crate) async fn until(node: &Node, words: &str, expected: &Reply) {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let found = run(node, command(words)).await;
@@ -39,12 +39,12 @@ pub(super) async fn until(node: &Node, words: &str, expected: &Reply) {
     }
 }
 
-pub(super) fn bulk(text: &str) -> Reply {
+pub(crate) fn bulk(text: &str) -> Reply {
     Reply::Bulk(text.to_owned().into())
 }
 
 /// The three nodes, the one that leads last.
-pub(super) async fn three_by_rank(network: &MemoryNetwork) -> ([Node; 3], [u8; 3]) {
+pub(crate) async fn three_by_rank(network: &MemoryNetwork) -> ([Node; 3], [u8; 3]) {
     let nodes = three(network).await;
     let leader = nodes[0].status().raft.leader.unwrap();
     let mut ranked: Vec<_> = nodes.into_iter().zip([1u8, 2, 3]).collect();

@@ -3,6 +3,8 @@
 //! Owns a model of nodes that join, leave, die, stall and move votes. Invariant: what the model asserts about a step it
 //! computes from its own truth or from the view, never from the planner's helpers for choosing.
 
+mod distance;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use proptest::prelude::*;

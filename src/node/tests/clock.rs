@@ -10,9 +10,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use super::tests::{PATIENCE, ask, config, node, run, three};
-use super::*;
+use super::{PATIENCE, ask, config, node, run, three};
 use crate::command::{Command, Operation, Reply, Request, Watched};
+use crate::node::*;
 use crate::time::{Clock, Timestamp};
 use crate::transport::{Link, MemoryNetwork, Socket};
 

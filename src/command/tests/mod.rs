@@ -1,0 +1,3 @@
+//! Tests that cover all commands at once.
+
+mod golden;
