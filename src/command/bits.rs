@@ -1,6 +1,6 @@
 //! Commands on the bits of strings as data: their grammar, their rows in the table, their parsers.
 //!
-//! Owns what SETBIT, BITCOUNT, BITFIELD and their kin are. What they do stands in `keyspace/bits.rs`. Invariant: every bit that a
+//! Owns what SETBIT, BITCOUNT, BITFIELD and their kin are. What they do stands in `keyspace/strings/bits.rs`. Invariant: every bit that a
 //! parsed command names lies within the first 512 MiB of a string.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Commands that wait if there is nothing to take, as data: their grammar, their row in the table, their parser.
 //!
-//! Owns what they are and how a time-out is read. What they do stands in `keyspace/blocking.rs`. Invariant: the time-out
+//! Owns what they are and how a time-out is read. What they do stands in `keyspace/waits/blocking.rs`. Invariant: the time-out
 //! decides nothing in the keyspace; it is for whoever serves the client.
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Counter commands as data: their grammar, their row in the table, their parser.
 //!
-//! Owns what INCR and its kin are. What they do stands in `keyspace/counter.rs`.
+//! Owns what INCR and its kin are. What they do stands in `keyspace/strings/counter.rs`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

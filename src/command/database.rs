@@ -1,6 +1,6 @@
 //! Commands on whole databases as data: their grammar, their row in the table, their parser.
 //!
-//! Owns what KEYS, SCAN, FLUSHDB and SWAPDB are. What they do stands in `keyspace/database.rs`. Invariant: a database
+//! Owns what KEYS, SCAN, FLUSHDB and SWAPDB are. What they do stands in `keyspace/keys/database.rs`. Invariant: a database
 //! number in a parsed command exists.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Deadline commands as data: their grammar, their row in the table, their parser.
 //!
-//! Owns what EXPIRE, TTL and PERSIST are, and what an expiry is. What they do stands in `keyspace/expire.rs`.
+//! Owns what EXPIRE, TTL and PERSIST are, and what an expiry is. What they do stands in `keyspace/expiry/expire.rs`.
 //! Invariant: an [`Expiry`] that was parsed, added to any clock before the year 2039, fits 63 bits.
 
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Commands on fields that expire, as data: their grammar, their rows in the table, their parsers.
 //!
-//! Owns what HEXPIRE, HTTL, HSETEX and their kin are. What they do stands in `keyspace/field_expire.rs`. Invariant: a parsed command
+//! Owns what HEXPIRE, HTTL, HSETEX and their kin are. What they do stands in `keyspace/hashes/field_expire.rs`. Invariant: a parsed command
 //! names at least one field. Source: Redis 8.0.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! Hash commands as data: their grammar, their row in the table, their parser.
 //!
-//! Owns what HSET and its kin are. What they do stands in `keyspace/hash.rs`. Invariant: a parsed command has at least
+//! Owns what HSET and its kin are. What they do stands in `keyspace/hashes/hash.rs`. Invariant: a parsed command has at least
 //! one field or pair where Redis demands one.
 
 use bytes::Bytes;

@@ -1,7 +1,7 @@
 //! Key commands as data: their grammar, their row in the table, their parser.
 //!
 //! Owns what DEL, RENAME, COPY, DUMP and their kin are: what concerns a key whatever it holds. What they do stands in
-//! `keyspace/key.rs`. Invariant: a database number in a parsed command exists.
+//! `keyspace/keys/key.rs`. Invariant: a database number in a parsed command exists.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

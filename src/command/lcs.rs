@@ -1,6 +1,6 @@
 //! LCS as data: its grammar, its row in the table, its parser.
 //!
-//! Owns what LCS is. What it does stands in `keyspace/lcs.rs`.
+//! Owns what LCS is. What it does stands in `keyspace/strings/lcs.rs`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! List commands as data: their grammar, their row in the table.
 //!
 //! Owns what commands on lists are; how their words are read stands in `list_parse.rs`, those that may wait in
-//! `blocking.rs`. What they do stands in `keyspace/list.rs`. Invariant: a parsed command has at least one value or key
+//! `blocking.rs`. What they do stands in `keyspace/lists/list.rs`. Invariant: a parsed command has at least one value or key
 //! where Redis demands one.
 
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! What may be asked of the replicated data, as plain data, one file per type.
 //!
 //! Owns the commands, how the words of a request become one, what they reply, and what stands in the log. Pure: no
-//! clock, socket or state. `command/hash.rs` says what HSET is; `keyspace/hash.rs` what it does. Invariant: whatever a
+//! clock, socket or state. `command/hash.rs` says what HSET is; `keyspace/hashes/hash.rs` what it does. Invariant: whatever a
 //! client sends becomes a [`Command`] or an [`Error`] with Redis' text.
 
 pub mod arguments;

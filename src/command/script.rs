@@ -1,6 +1,6 @@
 //! Lua scripts as data: what a client asks for, and what a script did once the leader has run it.
 //!
-//! Owns the words of `EVAL` and `SCRIPT`, and the names of scripts. What they do stands in `keyspace/scripts.rs`; Lua itself is in
+//! Owns the words of `EVAL` and `SCRIPT`, and the names of scripts. What they do stands in `keyspace/lua/commands.rs`; Lua itself is in
 //! the room `scripts`. Invariant: a script that is to be run never stands in the log; the leader puts what it did in its place.
 
 use std::fmt;

@@ -1,7 +1,7 @@
 //! Set commands as data: their grammar, their row in the table, their parser.
 //!
 //! Owns what commands on one set are, and SMOVE; those over several sets stand in `set_algebra.rs`. What they do stands
-//! in `keyspace/set.rs`. Invariant: a parsed command has at least one member where Redis demands one.
+//! in `keyspace/sets/set.rs`. Invariant: a parsed command has at least one member where Redis demands one.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
 //! Commands over several sets as data: intersection, union, difference.
 //!
-//! Owns what they are. What they do stands in `keyspace/set_algebra.rs`. Invariant: a parsed command names at least one
+//! Owns what they are. What they do stands in `keyspace/sets/set_algebra.rs`. Invariant: a parsed command names at least one
 //! set to read.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! SORT as data: its grammar, its rows in the table, its parser.
 //!
-//! Owns what SORT and SORT_RO are. What they do stands in `keyspace/sort.rs`. Invariant: SORT_RO never becomes a command that writes.
+//! Owns what SORT and SORT_RO are. What they do stands in `keyspace/keys/sort.rs`. Invariant: SORT_RO never becomes a command that writes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

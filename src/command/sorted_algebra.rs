@@ -1,6 +1,6 @@
 //! Commands over several sorted sets as data: intersection, union, difference.
 //!
-//! Owns what they are and how their words are read. What they do stands in `keyspace/sorted_algebra.rs`. Invariant: a parsed
+//! Owns what they are and how their words are read. What they do stands in `keyspace/sorted_sets/sorted_algebra.rs`. Invariant: a parsed
 //! command names at least one set to read, and has no weights or one for each.
 
 use bytes::Bytes;

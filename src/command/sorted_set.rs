@@ -1,7 +1,7 @@
 //! Commands on sorted sets as data: their grammar, their row in the table.
 //!
 //! Owns what ZADD and its kin are; how their words are read stands in `sorted_set_parse.rs`, those over several sets in
-//! `sorted_algebra.rs`, and those that may wait in `blocking.rs`. What they do stands in `keyspace/sorted_set.rs`. Invariant:
+//! `sorted_algebra.rs`, and those that may wait in `blocking.rs`. What they do stands in `keyspace/sorted_sets/sorted_set.rs`. Invariant:
 //! no score that a client sent is NaN.
 
 use std::ops::Bound;

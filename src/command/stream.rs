@@ -1,7 +1,7 @@
 //! Commands on streams as data: their grammar, their row in the table.
 //!
 //! Owns what XADD and its kin are; how their words are read stands in `stream_parse.rs`, what concerns consumer groups in
-//! `stream_group.rs`, and IDs in `stream_id.rs`. What they do stands in `keyspace/stream.rs`. Invariant: an entry that is to be added
+//! `stream_group.rs`, and IDs in `stream_id.rs`. What they do stands in `keyspace/streams/stream.rs`. Invariant: an entry that is to be added
 //! has at least one field.
 
 use std::time::Duration;

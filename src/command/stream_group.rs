@@ -2,7 +2,7 @@
 //!
 //! Owns what XREADGROUP, XACK, XPENDING, XCLAIM, XAUTOCLAIM, XGROUP and XINFO are; how their words are read stands in
 //! `stream_group_parse.rs`. What they do stands in
-//! `keyspace/stream_group.rs` and `keyspace/stream_info.rs`; an XREADGROUP that waits is a blocking command, see `blocking.rs`.
+//! `keyspace/streams/stream_group.rs` and `keyspace/streams/info.rs`; an XREADGROUP that waits is a blocking command, see `blocking.rs`.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! String commands as data: their grammar, their row in the table, their parser.
 //!
-//! Owns what SET, GET and their kin are. What they do stands in `keyspace/string.rs`. Invariant: options that exclude
+//! Owns what SET, GET and their kin are. What they do stands in `keyspace/strings/string.rs`. Invariant: options that exclude
 //! each other never stand in one command.
 
 use bytes::Bytes;

@@ -6,8 +6,8 @@
 
 use std::ops::ControlFlow;
 
-use super::access::Reader;
-use super::removed::elements_of;
+use super::records::access::Reader;
+use super::records::removed::elements_of;
 use crate::command::{
     Command, DatabaseCommand, Error, KeyCommand, ListCommand, Reply, SortCommand, StringCommand,
 };

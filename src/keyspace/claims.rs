@@ -14,7 +14,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use super::Keyspace;
-use super::footprint::{CLAIM, Footprint, parts};
+use super::cost::footprint::{CLAIM, Footprint, parts};
 use crate::command::{ClaimCommand, Error, Reply};
 use crate::ids::{NodeId, SessionId};
 use crate::time::Timestamp;

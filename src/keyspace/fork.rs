@@ -6,8 +6,8 @@
 use std::sync::Arc;
 
 use super::notifications::Notifications;
-use super::removed::Removed;
-use super::shards::Database;
+use super::records::removed::Removed;
+use super::records::shards::Database;
 use super::{Grown, Keyspace};
 
 impl Keyspace {

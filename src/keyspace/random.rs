@@ -3,7 +3,7 @@
 //! Owns the small generator (SplitMix64) behind them. It is seeded by the state, so that every replica draws the same;
 //! it is no source of secrets. Invariant: the same seed gives the same draws, for ever, because the log is replayed.
 
-use super::access::{Reader, Writer};
+use super::records::access::{Reader, Writer};
 
 /// Draws numbers from a seed.
 #[derive(Clone, Debug)]

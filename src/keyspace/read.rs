@@ -8,10 +8,10 @@ use std::cell::RefCell;
 
 use bytes::Bytes;
 
-use super::access::{Notes, Reader};
 use super::answer::Answer;
-use super::deadline::Clocks;
+use super::expiry::deadline::Clocks;
 use super::random::Random;
+use super::records::access::{Notes, Reader};
 use super::{Keyspace, Notification, What};
 use crate::command::{Command, Operation, Reply, Request};
 use crate::time::Timestamp;

@@ -3,7 +3,7 @@
 //! Owns nothing else; `read.rs` does the same for reads. Invariant: an error of a command is its reply.
 
 use super::Effects;
-use super::access::Writer;
+use super::records::access::Writer;
 use crate::command::{Command, Reply};
 
 impl Writer<'_> {

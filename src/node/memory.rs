@@ -1,6 +1,6 @@
 //! The size of the state as a node tells it, and the warning that the state is nearly full.
 //!
-//! Owns when a node warns. `keyspace/quota.rs` enforces the limit. Invariant: the search for the largest keys holds no lock.
+//! Owns when a node warns. `keyspace/cost/quota.rs` enforces the limit. Invariant: the search for the largest keys holds no lock.
 
 use std::time::Duration;
 

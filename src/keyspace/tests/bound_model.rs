@@ -12,8 +12,8 @@ use super::snapshot::{chunks, restore};
 use crate::command::entry::Binding;
 use crate::command::{Action, Reply};
 use crate::ids::SessionId;
-use crate::keyspace::stakes::Stake;
-use crate::keyspace::value::Value;
+use crate::keyspace::bound::stakes::Stake;
+use crate::keyspace::records::value::Value;
 use crate::keyspace::{Keyspace, Outcome, Owner};
 
 #[derive(Clone, Debug, Default, PartialEq)]

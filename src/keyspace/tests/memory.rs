@@ -10,12 +10,12 @@ use super::snapshot::{chunks, restore};
 use crate::command::cluster::{Agreement, Capacity};
 use crate::command::settings::Settings;
 use crate::command::{Action, Command, Entry, Level, Operation, Reply, Request};
-use crate::keyspace::footprint::{
+use crate::keyspace::cost::footprint::{
     BLOCK, COLLECTION, CONSUMER, DEADLINE, ELEMENT, FIELD, Footprint, GROUP, INTEGER, KEY, PENDING,
     STAKE,
 };
+use crate::keyspace::records::value::{Set, Value};
 use crate::keyspace::tests::runner::Script;
-use crate::keyspace::value::{Set, Value};
 use crate::keyspace::{Keyspace, Limits};
 use crate::time::Timestamp;
 

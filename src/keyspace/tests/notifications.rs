@@ -10,9 +10,9 @@ use proptest::prelude::*;
 use super::property::{Step, entries, step};
 use super::snapshot::{chunks, restore};
 use crate::command::{Action, Command, DatabaseCommand, Entry, Reply, Request};
-use crate::keyspace::deadline::Deadline;
+use crate::keyspace::expiry::deadline::Deadline;
+use crate::keyspace::records::value::Value;
 use crate::keyspace::tests::runner::Script;
-use crate::keyspace::value::Value;
 use crate::keyspace::{Event, Flags, Keyspace, Limits, Notification, What};
 use crate::time::Timestamp;
 

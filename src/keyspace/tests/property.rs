@@ -13,10 +13,10 @@ use crate::command::arguments::parse_integer;
 use crate::command::entry::Binding;
 use crate::command::{Action, BoundCommand, Command, Entry, Operation, Reply, Request};
 use crate::ids::{NodeId, Placement, SessionId};
-use crate::keyspace::deadline::Clocks;
-use crate::keyspace::stakes::{Spot, Stake};
+use crate::keyspace::bound::stakes::{Spot, Stake};
+use crate::keyspace::expiry::deadline::Clocks;
+use crate::keyspace::records::value::{Record, Value};
 use crate::keyspace::tests::runner::{Script, words};
-use crate::keyspace::value::{Record, Value};
 use crate::keyspace::{Keyspace, Limits, Owner, Restore};
 use crate::time::{Timestamp, UnixOffset};
 

@@ -11,8 +11,8 @@ use crate::command::list::End;
 use crate::command::settings::Settings;
 use crate::command::{Action, Command, Entry, ListCommand, Operation, Request};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
+use crate::keyspace::bound::stakes::Stake;
 use crate::keyspace::snapshot::{CHUNK_MAX, Item, Kind};
-use crate::keyspace::stakes::Stake;
 use crate::keyspace::tests::runner::{Script, words};
 use crate::keyspace::{Error, Keyspace, Limits, Owner, Restore};
 use crate::time::{Timestamp, UnixOffset};
@@ -104,7 +104,7 @@ fn damaged_snapshots_are_refused() {
 fn snapshot_of(items: &[Item]) -> Result<Keyspace, Error> {
     let start = Item::Start { format: 2, now: Timestamp::ZERO, revision: 1 };
     let chunk = codec::encode(&[&[start], items].concat());
-    let digest = super::super::shards::hash_of(&chunk);
+    let digest = crate::keyspace::records::shards::hash_of(&chunk);
     let end = Item::End { chunks: 1, items: items.len() as u64 + 1, digest };
     restore(&[chunk, codec::encode(&vec![end])])
 }

@@ -15,8 +15,8 @@ use crate::command::stream::{Kept, Trim};
 use crate::command::{Action, Command, Operation, Reply, Request, StreamId};
 use crate::ids::SessionId;
 use crate::keyspace::Outcome;
-use crate::keyspace::entries::{Stream, Walk};
 use crate::keyspace::snapshot::{Item, Kind};
+use crate::keyspace::streams::entries::{Stream, Walk};
 use crate::keyspace::tests::runner::{Script, show, words};
 use crate::time::UnixOffset;
 
@@ -272,7 +272,7 @@ fn the_golden_stream_holds() {
         let mut items = items.clone();
         items.iter_mut().for_each(change);
         let chunk = codec::encode(&items);
-        let digest = crate::keyspace::shards::hash_of(&chunk);
+        let digest = crate::keyspace::records::shards::hash_of(&chunk);
         let count = items.len() as u64;
         restore(&[chunk, codec::encode(&vec![Item::End { chunks: 1, items: count, digest }])])
     };

@@ -92,7 +92,7 @@ fn a_key_swapped_in_from_another_database_counts_as_changed() {
 #[test]
 fn a_flush_of_more_keys_than_are_remembered_aborts_every_watch_of_a_missing_key() {
     let mut script = Script::new();
-    for key in 0..=super::super::deletions::REMEMBERED {
+    for key in 0..=crate::keyspace::records::deletions::REMEMBERED {
         script.run(&format!("SET {key} v"));
     }
     let watched = script.watch(&["0"]);

@@ -10,8 +10,8 @@ use super::blocking::{Log, ONE, TWO};
 use super::{ask, operation, show};
 use crate::command::{Command, Operation, Request, table};
 use crate::ids::WaitId;
-use crate::keyspace::sorted::SortedSet;
-use crate::keyspace::value::{Collection, Hash, List, Set, Value};
+use crate::keyspace::records::value::{Collection, Hash, List, Set, Value};
+use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::{Keyspace, Limits};
 use crate::time::Timestamp;
 

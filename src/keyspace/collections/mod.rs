@@ -1,0 +1,9 @@
+//! The data structures behind all value types, and ways to sample and scan them.
+
+pub(super) mod chunks;
+pub(super) mod index;
+pub(super) mod rank_tree;
+pub(super) mod sample;
+pub(super) mod table;
+pub(super) mod text;
+pub(super) mod walk;

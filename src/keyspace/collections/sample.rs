@@ -1,0 +1,103 @@
+//! Picks elements of a collection at random: once each, or again and again.
+//!
+//! Owns how many draws an answer is worth. The numbers come from the generator that is handed in. Invariant: what is
+//! picked depends on the generator and on the number of elements alone.
+
+use std::collections::BTreeMap;
+
+use crate::command::random::REPEATS_MAX;
+use crate::command::{Error, Reply};
+use crate::keyspace::random::Random;
+
+/// The most bytes that an answer with repeated elements may have. Without repetition the collection is the bound.
+const REPEATED_BYTES_MAX: usize = 64 * 1024 * 1024;
+
+/// Picks `count` places of `len`, each at most once; all of them, in order, if there are no more than that.
+///
+/// Shuffles the numbers below `len` (Fisher and Yates) as far as they are wanted, and keeps only those that moved.
+pub(crate) fn distinct(
+    mut random: Random,
+    len: usize,
+    count: u64,
+) -> impl ExactSizeIterator<Item = usize> {
+    let count = usize::try_from(count).unwrap_or(usize::MAX);
+    let mut moved: BTreeMap<usize, usize> = BTreeMap::new();
+    (0..count.min(len)).map(move |place| {
+        if count >= len {
+            return place;
+        }
+        let other = place.saturating_add(random.below(len.saturating_sub(place)));
+        let here = moved.remove(&place).unwrap_or(place);
+        if other == place { here } else { moved.insert(other, here).unwrap_or(other) }
+    })
+}
+
+/// Draws `count` places of `len`, any of them again and again. `show` gives what is answered for a place. The answer is an error
+/// instead if it would have more than [`REPEATED_BYTES_MAX`] bytes. Redis has no such limit.
+pub(crate) fn repeated(
+    mut random: Random,
+    len: usize,
+    count: u64,
+    show: impl Fn(usize) -> [Option<Reply>; 2],
+) -> impl Iterator<Item = Option<Reply>> {
+    let mut bytes = 0_usize;
+    (0..count.min(REPEATS_MAX)).flat_map(move |_| {
+        let shown = show(random.below(len));
+        for reply in shown.iter().flatten() {
+            if let Reply::Bulk(text) = reply {
+                bytes = bytes.saturating_add(text.len());
+            }
+        }
+        if bytes > REPEATED_BYTES_MAX {
+            let text = format!(
+                "ERR {count} random elements exceed the limit of {REPEATED_BYTES_MAX} bytes"
+            );
+            return [Some(Reply::Error(Error::Text(text.into()))), None];
+        }
+        shown
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeSet;
+
+    use bytes::Bytes;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn distinct_places_are_distinct_and_in_range(seed: u64, len in 0..300_usize, count in 0..400_u64) {
+            let picked = distinct(Random::new(seed), len, count).collect::<Vec<_>>();
+            let set: BTreeSet<_> = picked.iter().copied().collect();
+            prop_assert_eq!(set.len(), picked.len());
+            prop_assert_eq!(picked.len(), len.min(usize::try_from(count).unwrap()));
+            prop_assert!(picked.iter().all(|place| *place < len));
+        }
+    }
+
+    #[test]
+    fn every_place_is_picked_about_as_often() {
+        let mut times = [0; 10];
+        for seed in 0..3000 {
+            for place in distinct(Random::new(seed), 10, 3) {
+                times[place] += 1;
+            }
+        }
+        assert!(times.iter().all(|times| (700..1100).contains(times)), "{times:?}");
+    }
+
+    #[test]
+    fn repeated_draws_are_bounded_in_bytes() {
+        let large = Bytes::from(vec![0; 1024 * 1024]);
+        let draw = |count| {
+            let large = large.clone();
+            let show = move |_| [Some(Reply::Bulk(large.clone())), None];
+            repeated(Random::new(1), 1, count, show).flatten().last()
+        };
+        assert!(matches!(draw(64), Some(Reply::Bulk(_))));
+        assert!(matches!(draw(65), Some(Reply::Error(_))));
+    }
+}

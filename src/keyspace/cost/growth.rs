@@ -1,0 +1,251 @@
+//! How much a command adds to the state at most, as far as its words tell.
+//!
+//! Owns that estimate for each command. A command whose result can be far larger than its words counts only its key here, and
+//! checks the result itself before it stores it (`quota.rs`). Invariant: a command that only removes or reads needs nothing.
+
+use bytes::Bytes;
+
+use super::footprint::{
+    BLOCK, COLLECTION, CONSUMER, ELEMENT, FIELD, Footprint, GROUP, KEY, PENDING, STAKE, parts,
+};
+use crate::command::blocking::BlockingCommand;
+use crate::command::field_expire::FieldCommand;
+use crate::command::set_algebra::AlgebraCommand;
+use crate::command::sorted_algebra::SortedAlgebraCommand;
+use crate::command::{
+    BitCommand, BoundCommand, Command, CounterCommand, GroupCommand, HashCommand, KeyCommand,
+    ListCommand, SetCommand, SortCommand, SortedSetCommand, StreamCommand, StringCommand,
+};
+use crate::keyspace::records::access::Reader;
+use crate::keyspace::records::value::{Record, Value};
+use crate::keyspace::streams::entries::Stream;
+
+/// The bytes of a counter. An integer has 20 at most, and few floats have more.
+const NUMBER: usize = 20;
+
+/// The most bytes that a stream needs for the ID of an entry, or for the lengths of a field and its value.
+const ENTRY_PART: u64 = 32;
+
+/// Estimates commands.
+#[derive(Clone, Copy)]
+pub(crate) struct Growth<'a> {
+    /// The state, if what a command replaces is to be subtracted. That takes a search for each key and field.
+    pub(crate) state: Option<Reader<'a>>,
+    /// Whether the command binds what it writes.
+    pub(crate) is_bound: bool,
+}
+
+impl<'a> Growth<'a> {
+    /// What a command needs that adds data.
+    pub(crate) fn added(self, command: &Command) -> Footprint {
+        let needed = match command {
+            Command::String(command) => return self.string(command),
+            Command::Counter(
+                CounterCommand::Add { key, .. } | CounterCommand::AddFloat { key, .. },
+            ) => Some((key, self.key(key).saturating_add(NUMBER as u64))),
+            Command::Hash(command) => self.hash(command),
+            Command::Bound(BoundCommand::SetField { key, field, value }) => {
+                Some(self.fields(key, [(field, value.len())]))
+            }
+            Command::Bound(BoundCommand::Exchange { key, fields }) => {
+                let more = fields.iter().map(|it| {
+                    it.value.as_ref().map_or(0, Bytes::len).saturating_sub(it.held.len()) as u64
+                });
+                Some((key, sum(more)))
+            }
+            Command::Set(SetCommand::Add { key, members }) => Some(self.elements(key, members)),
+            Command::SortedSet(SortedSetCommand::Add { key, members, .. }) => {
+                Some(self.elements(key, members.iter().map(|(_, member)| member)))
+            }
+            Command::SortedSet(SortedSetCommand::Increment { key, member: element, .. })
+            | Command::List(
+                ListCommand::Set { key, element, .. } | ListCommand::Insert { key, element, .. },
+            ) => Some(self.elements(key, [element])),
+            Command::List(ListCommand::Push { key, elements, .. }) => {
+                Some(Self { is_bound: false, ..self }.elements(key, elements))
+            }
+            Command::Stream(command) => self.stream(command),
+            // These check their result.
+            Command::Key(KeyCommand::Copy { to: key, .. } | KeyCommand::Restore { key, .. })
+            | Command::Set(SetCommand::Algebra(AlgebraCommand::Store {
+                destination: key, ..
+            }))
+            | Command::SortedSet(
+                SortedSetCommand::StoreRange { destination: key, .. }
+                | SortedSetCommand::Algebra(SortedAlgebraCommand::Store { destination: key, .. }),
+            )
+            | Command::Sort(SortCommand::Store { destination: key, .. })
+            | Command::Bits(
+                BitCommand::Set { key, .. }
+                | BitCommand::Fields { key, .. }
+                | BitCommand::Combine { destination: key, .. },
+            ) => Some((key, self.key(key))),
+            // The calls of a script, and the commands of a step of the bridge, are judged one by one. Claims check themselves.
+            Command::Script(_)
+            | Command::Bridge(_)
+            | Command::Key(_)
+            | Command::Expire(_)
+            | Command::Database(_)
+            | Command::Inspect(_)
+            | Command::Set(_)
+            | Command::List(_)
+            | Command::Bound(_)
+            | Command::SortedSet(_)
+            | Command::Bits(_)
+            | Command::Sort(_)
+            | Command::Cluster(_)
+            | Command::Publish(_)
+            | Command::Claim(_) => None,
+        };
+        needed.map_or_else(Footprint::default, |(key, bytes)| Footprint::of(key, bytes))
+    }
+
+    /// What a command needs that moves data or hands them to a consumer. Workers empty their queues with these.
+    pub(crate) fn moved(state: Reader<'a>, command: &Command) -> Footprint {
+        let growth = Self { state: Some(state), is_bound: false };
+        let (key, bytes) = if let Command::List(
+            ListCommand::Move { destination, .. }
+            | ListCommand::Blocking(BlockingCommand::Move { destination, .. })
+            | ListCommand::Claim(BlockingCommand::Move { destination, .. }),
+        )
+        | Command::Set(SetCommand::Move { destination, .. }) = command
+        {
+            (destination, growth.key(destination))
+        } else if let Command::Key(KeyCommand::Rename { from, to, .. }) = command {
+            (to, to.len().saturating_sub(from.len()) as u64)
+        } else if let Command::Stream(StreamCommand::Group(command)) = command
+            && let GroupCommand::Claim { key, group, consumer, .. }
+            | GroupCommand::ClaimNext { key, group, consumer, .. }
+            | GroupCommand::CreateConsumer { key, group, consumer } = &**command
+        {
+            let forced = if let GroupCommand::Claim { ids, is_forced: true, .. } = &**command {
+                parts(ids.len(), PENDING, 0)
+            } else {
+                0
+            };
+            (key, growth.consumer(key, group, consumer).saturating_add(forced))
+        } else {
+            return Footprint::default();
+        };
+        Footprint::of(key, bytes)
+    }
+
+    /// What a consumer needs if it is new to its group.
+    pub(crate) fn consumer(self, key: &Bytes, group: &Bytes, name: &Bytes) -> u64 {
+        let stream = self.state.and_then(|state| state.collection::<Stream>(key).ok()?);
+        let group = stream.and_then(|stream| stream.groups.get(group));
+        let is_new = group.is_some_and(|group| group.consumer(name).is_none());
+        if is_new { parts(1, CONSUMER, name.len()) } else { 0 }
+    }
+
+    fn string(self, command: &StringCommand) -> Footprint {
+        match command {
+            StringCommand::Set { key, value, .. } | StringCommand::SetNew { key, value } => {
+                self.text(key, value.len() as u64)
+            }
+            StringCommand::SetMany { pairs } | StringCommand::SetManyNew { pairs } => {
+                pairs.iter().map(|(key, value)| self.text(key, value.len() as u64)).sum()
+            }
+            StringCommand::Append { key, value } => {
+                Footprint::of(key, self.key(key).saturating_add(value.len() as u64))
+            }
+            StringCommand::SetRange { key, .. } => Footprint::of(key, self.key(key)),
+            StringCommand::Get { .. }
+            | StringCommand::Take { .. }
+            | StringCommand::GetAndExpire { .. }
+            | StringCommand::GetMany { .. }
+            | StringCommand::Length { .. }
+            | StringCommand::GetRange { .. }
+            | StringCommand::Common(_) => Footprint::default(),
+        }
+    }
+
+    fn hash(self, command: &HashCommand) -> Option<(&Bytes, u64)> {
+        match command {
+            HashCommand::Set { key, pairs, .. }
+            | HashCommand::Timed(FieldCommand::Set { key, pairs, .. }) => {
+                Some(self.fields(key, pairs.iter().map(|(field, value)| (field, value.len()))))
+            }
+            HashCommand::SetIfAbsent { key, field, value } => {
+                Some(self.fields(key, [(field, value.len())]))
+            }
+            HashCommand::Increment { key, field, .. }
+            | HashCommand::IncrementFloat { key, field, .. } => {
+                Some(self.fields(key, [(field, NUMBER)]))
+            }
+            HashCommand::Get { .. }
+            | HashCommand::GetEach { .. }
+            | HashCommand::GetAll { .. }
+            | HashCommand::Delete { .. }
+            | HashCommand::Contains { .. }
+            | HashCommand::Length { .. }
+            | HashCommand::Fields { .. }
+            | HashCommand::Values { .. }
+            | HashCommand::ValueLength { .. }
+            | HashCommand::Scan { .. }
+            | HashCommand::Random { .. }
+            | HashCommand::Timed(_) => None,
+        }
+    }
+
+    fn stream(self, command: &StreamCommand) -> Option<(&Bytes, u64)> {
+        if let StreamCommand::Add { key, fields, .. } = command {
+            let each = fields.iter().map(|(a, b)| parts(1, ENTRY_PART, a.len() + b.len()));
+            return Some((key, sum(each.chain([self.key(key), BLOCK, ENTRY_PART]))));
+        }
+        let StreamCommand::Group(command) = command else { return None };
+        let GroupCommand::Create { key, group, .. } = &**command else { return None };
+        Some((key, parts(1, GROUP, group.len()).saturating_add(self.key(key))))
+    }
+
+    fn record(self, key: &[u8]) -> Option<&'a Record> {
+        self.state?.peek(key)
+    }
+
+    /// What a key needs before it holds anything, unless it is there.
+    fn key(self, key: &[u8]) -> u64 {
+        if self.record(key).is_some() { 0 } else { parts(1, KEY + COLLECTION, key.len()) }
+    }
+
+    /// What it takes to bind a new value.
+    pub(crate) const fn stake(self, key: &[u8], element: usize) -> u64 {
+        if self.is_bound { parts(1, STAKE, key.len() + element) } else { 0 }
+    }
+
+    /// What a value of `size` bytes needs in place of the one behind a key.
+    pub(crate) fn text(self, key: &[u8], size: u64) -> Footprint {
+        let bytes = match self.record(key) {
+            Some(old) => size.saturating_sub(old.value.footprint()),
+            None => sum([parts(1, KEY, key.len()), size, self.stake(key, 0)]),
+        };
+        Footprint::of(key, bytes)
+    }
+
+    fn fields<'k>(
+        self,
+        key: &'k Bytes,
+        fields: impl IntoIterator<Item = (&'k Bytes, usize)>,
+    ) -> (&'k Bytes, u64) {
+        let value = self.record(key).map(|record| &record.value);
+        let hash = if let Some(Value::Hash(hash)) = value { Some(hash) } else { None };
+        let each =
+            fields.into_iter().map(|(field, size)| match hash.and_then(|it| it.get(field)) {
+                Some(old) => size.saturating_sub(old.len()) as u64,
+                None => sum([parts(1, FIELD, field.len() + size), self.stake(key, field.len())]),
+            });
+        (key, sum(each.chain([self.key(key)])))
+    }
+
+    fn elements<'k>(
+        self,
+        key: &'k Bytes,
+        elements: impl IntoIterator<Item = &'k Bytes>,
+    ) -> (&'k Bytes, u64) {
+        let cost = |it: &Bytes| sum([parts(1, ELEMENT, it.len()), self.stake(key, it.len())]);
+        (key, sum(elements.into_iter().map(cost).chain([self.key(key)])))
+    }
+}
+
+fn sum(sizes: impl IntoIterator<Item = u64>) -> u64 {
+    sizes.into_iter().fold(0, u64::saturating_add)
+}

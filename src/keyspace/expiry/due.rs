@@ -1,0 +1,145 @@
+//! Keys and fields whose time has passed, and how they go.
+//!
+//! Owns their removal while entries are applied, the earliest first and some with each entry. What a deadline is stands in
+//! `deadline.rs`. Invariant: what the log has once declared gone never comes back, whatever happens to clocks.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::deadline::{Clocks, Deadline};
+use crate::command::entry::DATABASES;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::records::shards::Database;
+use crate::keyspace::records::value::{Record, Value};
+use crate::keyspace::{Keyspace, What};
+use crate::time::{Timestamp, UnixOffset};
+
+/// The most due keys and fields that one entry removes; the rest stay hidden until the next.
+const EXPIRED_PER_ENTRY: usize = 1000;
+
+/// What is due next.
+enum Due {
+    Key(u8, Bytes),
+    /// Fields of a hash.
+    Fields(u8, Bytes),
+}
+
+impl Keyspace {
+    /// When the next key, field or vacant name is due by the replicated clock, if any is.
+    #[must_use]
+    pub fn next_deadline(&self) -> Option<Timestamp> {
+        let claims = self.claims.next_deadline();
+        if self.is_replica() {
+            return claims;
+        }
+        let keys = self.databases.iter().flat_map(Database::first_due);
+        let fields = self.databases.iter().flat_map(Database::first_due_fields);
+        keys.chain(fields).map(|(deadline, _)| self.clocks().due(*deadline)).chain(claims).min()
+    }
+
+    /// How far Unix time is ahead of the replicated clock, once an entry has told it.
+    #[must_use]
+    pub const fn offset(&self) -> Option<UnixOffset> {
+        self.offset
+    }
+
+    pub(in crate::keyspace) const fn clocks(&self) -> Clocks {
+        Clocks { steady: self.now, offset: self.offset, expires: !self.is_replica() }
+    }
+
+    /// Tells whether the log lets a record live: what it has once declared gone never comes back.
+    pub(in crate::keyspace) fn is_live(&self, record: &Record) -> bool {
+        record.is_live(self.clocks())
+    }
+
+    /// Removes what is due, the earliest first, at most [`EXPIRED_PER_ENTRY`] keys and fields.
+    pub(in crate::keyspace) fn remove_due(&mut self) {
+        self.remove_due_claims();
+        let mut left = EXPIRED_PER_ENTRY;
+        while left > 0
+            && let Some(due) = self.next_due()
+        {
+            self.revision = self.revision.saturating_add(1);
+            let count = match due {
+                Due::Key(number, key) => {
+                    let due = self.take(number, &key);
+                    self.removed.record(due);
+                    1
+                }
+                Due::Fields(number, key) => self.remove_due_fields(number, &key, left),
+            };
+            left = left.saturating_sub(count.max(1));
+        }
+    }
+
+    /// What has been due for the longest time, if anything is.
+    fn next_due(&self) -> Option<Due> {
+        let clocks = self.clocks();
+        let is_due = |(deadline, _): &&(Deadline, Text)| clocks.has_passed(*deadline);
+        // Every entry looks here, and most databases are empty.
+        let databases = (0..DATABASES).zip(&self.databases).filter(|(_, it)| it.has_deadlines());
+        let due = databases.flat_map(|(number, database)| {
+            let keys = database.first_due().map(|due| (due, false));
+            let fields = database.first_due_fields().map(|due| (due, true));
+            let all = keys.chain(fields).filter(move |(due, _)| is_due(due));
+            all.map(move |((at, key), is_field)| (clocks.due(*at), number, is_field, key))
+        });
+        let first = due.min_by_key(|(at, number, is_field, _)| (*at, *number, *is_field));
+        first.map(|(_, number, is_field, key)| match is_field {
+            true => Due::Fields(number, key.bytes()),
+            false => Due::Key(number, key.bytes()),
+        })
+    }
+
+    /// Removes so many fields of a hash that are due, and the hash if none is left. Tells how many.
+    fn remove_due_fields(&mut self, number: u8, key: &Bytes, most: usize) -> usize {
+        let (clocks, revision) = (self.clocks(), self.revision);
+        let Some(database) = self.databases.get_mut(usize::from(number)) else { return 0 };
+        let Some(slot) = database.get_mut(key) else { return 0 };
+        let Value::Hash(hash) = slot.value else { return 0 };
+        let (before, size_before) = (hash.first_due(), hash.footprint());
+        let hash = Arc::make_mut(hash);
+        let mut gone = Vec::new();
+        while gone.len() < most
+            && let Some(field) = hash.next_expired(clocks)
+        {
+            hash.swap_remove(&field);
+            gone.push(field);
+        }
+        let (after, is_empty) = (hash.first_due(), hash.len() == 0);
+        let size_after = hash.footprint();
+        *slot.revision = revision;
+        database.footprint.change(key, size_before, size_after);
+        database.set_first_due(key, before, after);
+        if !self.bound.is_empty() {
+            let mut writer = self.writer(number);
+            gone.iter().for_each(|field| writer.unbind(key, field));
+        }
+        self.notifications.note(number, key, What::FieldsExpired);
+        if is_empty && let Some(record) = self.take(number, key) {
+            // A key whose own time has passed as well has expired, as was noted.
+            if self.is_live(&record) {
+                self.notifications.note(number, key, What::Delete);
+            }
+            self.removed.record(Some(record));
+        }
+        gone.len()
+    }
+
+    /// Tells whether something in a database is due that no entry has removed yet.
+    pub(in crate::keyspace) fn has_due_fields(&self, database: u8) -> bool {
+        let home = self.databases.get(usize::from(database));
+        let mut first = home.into_iter().flat_map(Database::first_due_fields);
+        first.any(|(deadline, _)| self.clocks().has_passed(*deadline))
+    }
+
+    /// Takes another difference to Unix time. As long as something is due that no entry has removed yet, it waits for that, since one
+    /// that goes back would let it live again; the leader tells it again.
+    pub(in crate::keyspace) fn set_offset(&mut self, offset: UnixOffset) {
+        if self.next_due().is_none() {
+            self.offset = Some(offset);
+            self.remove_due();
+        }
+    }
+}

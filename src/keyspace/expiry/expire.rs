@@ -1,0 +1,95 @@
+//! What deadline commands do.
+//!
+//! Owns the deadline half of `apply` and `read`; what the commands are stands in `command/expire.rs`, and the kinds of deadlines
+//! in `deadline.rs`. Invariant: what is told of time is told by the clocks of the entry or of the read.
+
+use bytes::Bytes;
+
+use super::deadline::{Clocks, Deadline};
+use crate::command::expire::{Expiry, Replace, Unit};
+use crate::command::{Error, ExpireCommand, Reply};
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::value::Record;
+
+impl Reader<'_> {
+    pub(crate) fn expire(&self, command: &ExpireCommand) -> Result<Reply, Error> {
+        let clocks = self.clocks();
+        Ok(Reply::Integer(match command {
+            ExpireCommand::Left { key, unit } => {
+                let left = |deadline| clocks.due(deadline).since(clocks.steady);
+                in_unit(self.record(key), *unit, |deadline| left(deadline).as_millis())
+            }
+            ExpireCommand::Instant { key, unit } => {
+                let instant = |deadline| clocks.instant(deadline).as_millis();
+                in_unit(self.record(key), *unit, |deadline| instant(deadline).into())
+            }
+            ExpireCommand::Set { .. } | ExpireCommand::Clear { .. } => {
+                unreachable!("a write does not reach the reader")
+            }
+        }))
+    }
+}
+
+impl Writer<'_> {
+    pub(crate) fn expire(&mut self, command: &ExpireCommand) -> Result<Reply, Error> {
+        match command {
+            ExpireCommand::Set { key, expiry, replace } => {
+                Ok(Reply::flag(self.expire_set(key, *expiry, *replace)))
+            }
+            ExpireCommand::Clear { key } => {
+                let has_deadline =
+                    self.reader().record(key).is_some_and(|record| record.deadline().is_some());
+                Ok(Reply::flag(has_deadline && self.set_deadline(key, None)))
+            }
+            ExpireCommand::Left { .. } | ExpireCommand::Instant { .. } => {
+                self.reader().expire(command)
+            }
+        }
+    }
+
+    fn expire_set(&mut self, key: &Bytes, expiry: Expiry, replace: Replace) -> bool {
+        let Some(record) = self.reader().record(key) else {
+            return false;
+        };
+        let clocks = self.clocks();
+        let deadline = clocks.deadline(expiry);
+        is_replaced(clocks, replace, record.deadline(), deadline)
+            && self.set_deadline(key, Some(deadline))
+    }
+}
+
+/// Tells whether a deadline, or none, is one that another replaces.
+pub(crate) fn is_replaced(
+    clocks: Clocks,
+    replace: Replace,
+    old: Option<Deadline>,
+    new: Deadline,
+) -> bool {
+    let instant = clocks.instant(new);
+    match (replace, old) {
+        (Replace::Always, _)
+        | (Replace::Absent, None)
+        | (Replace::Present, Some(_))
+        | (Replace::Later, None) => true,
+        (Replace::Absent, Some(_))
+        | (Replace::Present | Replace::Earlier | Replace::PresentLater, None) => false,
+        (Replace::Earlier, Some(old)) => instant > clocks.instant(old),
+        (Replace::Later | Replace::PresentLater, Some(old)) => instant < clocks.instant(old),
+    }
+}
+
+/// What is said of a key's deadline in milliseconds: -2 without a key, -1 without a deadline, seconds to the nearest.
+fn in_unit(record: Option<&Record>, unit: Unit, tell: impl FnOnce(Deadline) -> u128) -> i64 {
+    let Some(record) = record else {
+        return -2;
+    };
+    let Some(deadline) = record.deadline() else {
+        return -1;
+    };
+    let millis = tell(deadline);
+    let number = match unit {
+        Unit::Milliseconds => millis,
+        Unit::Seconds => millis.saturating_add(500) / 1000,
+    };
+    i64::try_from(number).unwrap_or(i64::MAX)
+}

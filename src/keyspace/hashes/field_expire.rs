@@ -1,0 +1,273 @@
+//! What commands on fields that expire do.
+//!
+//! Owns their half of `apply` and `read`; what the commands are stands in `command/field_expire.rs`, and where deadlines are kept in
+//! `fields.rs`. Invariant: a deadline that has passed removes its field at once, and never stands in the hash.
+
+use bytes::Bytes;
+
+use crate::command::expire::{Replace, Unit};
+use crate::command::field_expire::FieldCommand;
+use crate::command::string::{Condition, Lifetime};
+use crate::command::{Error, HashCommand, Reply};
+use crate::keyspace::What;
+use crate::keyspace::expiry::deadline::{Clocks, Deadline};
+use crate::keyspace::expiry::expire::is_replaced;
+use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::keyspace::records::value::Hash;
+
+/// What is said of a field that is not there.
+const NO_FIELD: Reply = Reply::Integer(-2);
+
+/// What is said of a field that has no deadline.
+const NO_DEADLINE: Reply = Reply::Integer(-1);
+
+/// What became of fields.
+#[derive(Default)]
+struct Outcome {
+    replies: Vec<Reply>,
+    is_changed: bool,
+    removed: Vec<Bytes>,
+}
+
+impl Reader<'_> {
+    pub(crate) fn timed(&self, command: &FieldCommand) -> Result<Reply, Error> {
+        match command {
+            FieldCommand::Left { key, fields, unit } => {
+                self.tell(key, fields, *unit, |clocks, at| {
+                    clocks.due(at).since(clocks.steady).as_millis()
+                })
+            }
+            FieldCommand::Instant { key, fields, unit } => {
+                self.tell(key, fields, *unit, |clocks, at| clocks.instant(at).as_millis().into())
+            }
+            FieldCommand::Expire { .. }
+            | FieldCommand::Persist { .. }
+            | FieldCommand::GetAndExpire { .. }
+            | FieldCommand::Set { .. }
+            | FieldCommand::Take { .. } => unreachable!("a write does not reach the reader"),
+        }
+    }
+
+    /// Tells of the deadline of each field in milliseconds, or in seconds, rounded up.
+    fn tell(
+        &self,
+        key: &Bytes,
+        fields: &[Bytes],
+        unit: Unit,
+        tell: fn(Clocks, Deadline) -> u128,
+    ) -> Result<Reply, Error> {
+        let (hash, clocks) = (self.hash_at(key)?, self.clocks());
+        let one = |field: &Bytes| {
+            let Some(hash) = hash.filter(|hash| hash.live(field, clocks).is_some()) else {
+                return NO_FIELD;
+            };
+            let Some(deadline) = hash.deadline(field) else { return NO_DEADLINE };
+            let millis = tell(clocks, deadline);
+            let number = match unit {
+                Unit::Milliseconds => millis,
+                Unit::Seconds => millis.div_ceil(1000),
+            };
+            Reply::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+        };
+        Ok(Reply::Array(fields.iter().map(one).collect()))
+    }
+}
+
+impl Writer<'_> {
+    /// Removes the fields that a command names, as far as they are due and wait for an entry that removes them.
+    pub(crate) fn expire_named(&mut self, command: &HashCommand) {
+        if !self.keyspace.has_due_fields(self.database) {
+            return;
+        }
+        let (key, fields) = command.named();
+        let clocks = self.clocks();
+        let Ok(Some(hash)) = self.reader().collection::<Hash>(key) else { return };
+        let due = fields.into_iter().filter(|field| hash.has_expired(field, clocks));
+        let due: Vec<_> = due.cloned().collect();
+        if due.is_empty() {
+            return;
+        }
+        let removed =
+            self.edit(key, Missing::Leave, Some(What::FieldsExpired), |hash: &mut Hash| {
+                due.iter().for_each(|field| drop(hash.swap_remove(field)));
+                Ok(((), Change::Changed))
+            });
+        debug_assert!(removed.is_ok(), "it is a hash");
+        due.iter().for_each(|field| self.unbind(key, field));
+    }
+
+    pub(crate) fn timed(&mut self, command: &FieldCommand) -> Result<Reply, Error> {
+        match command {
+            FieldCommand::Expire { key, fields, expiry, replace } => {
+                let deadline = Some(self.clocks().deadline(*expiry));
+                self.fields_expire(key, fields, deadline, *replace)
+            }
+            FieldCommand::Persist { key, fields } => {
+                self.fields_expire(key, fields, None, Replace::Always)
+            }
+            FieldCommand::GetAndExpire { key, fields, expiry } => {
+                let values = self
+                    .reader()
+                    .hash(&HashCommand::GetEach { key: key.clone(), fields: fields.clone() })?;
+                let deadline = expiry.map(|expiry| self.clocks().deadline(expiry));
+                self.fields_expire(key, fields, deadline, Replace::Always)?;
+                Ok(values)
+            }
+            FieldCommand::Set { key, pairs, condition, lifetime } => {
+                self.fields_set(key, pairs, *condition, *lifetime)
+            }
+            FieldCommand::Take { key, fields } => self.fields_take(key, fields),
+            FieldCommand::Left { .. } | FieldCommand::Instant { .. } => {
+                self.reader().timed(command)
+            }
+        }
+    }
+
+    /// Gives fields another deadline, or none, where the condition holds; replies for each.
+    fn fields_expire(
+        &mut self,
+        key: &Bytes,
+        fields: &[Bytes],
+        deadline: Option<Deadline>,
+        replace: Replace,
+    ) -> Result<Reply, Error> {
+        let there = self.reader().collection::<Hash>(key)?;
+        let is_touched = |hash: &Hash| match deadline {
+            Some(_) => fields.iter().any(|field| hash.contains_key(field)),
+            None => fields.iter().any(|field| hash.deadline(field).is_some()),
+        };
+        if !there.is_some_and(is_touched) {
+            let reply = |field: &Bytes| match there {
+                Some(hash) if hash.contains_key(field) => NO_DEADLINE,
+                _ => NO_FIELD,
+            };
+            return Ok(Reply::Array(fields.iter().map(reply).collect()));
+        }
+        let clocks = self.clocks();
+        let mut done = Outcome::default();
+        self.edit(key, Missing::Leave, None, |hash: &mut Hash| {
+            for field in fields {
+                let reply = one_expires(hash, field, deadline, replace, clocks, &mut done);
+                done.replies.push(reply);
+            }
+            Ok(((), Change::when(done.is_changed || !done.removed.is_empty())))
+        })?;
+        let changed = if deadline.is_some() { What::ExpireFields } else { What::PersistFields };
+        self.note_fields(key, &done, changed);
+        Ok(Reply::Array(done.replies))
+    }
+
+    /// Notes what became of fields, and forgets whose those were that went.
+    fn note_fields(&mut self, key: &Bytes, done: &Outcome, changed: What) {
+        if !done.removed.is_empty() {
+            self.note(key, What::DeleteFields);
+            done.removed.iter().for_each(|field| self.unbind(key, field));
+        }
+        if done.is_changed {
+            self.note(key, changed);
+        }
+        if !done.removed.is_empty() && self.reader().record(key).is_none() {
+            self.note(key, What::Delete);
+        }
+    }
+
+    fn fields_set(
+        &mut self,
+        key: &Bytes,
+        pairs: &[(Bytes, Bytes)],
+        condition: Condition,
+        lifetime: Lifetime,
+    ) -> Result<Reply, Error> {
+        let there = self.reader().collection::<Hash>(key)?;
+        let has = |field: &Bytes| there.is_some_and(|hash| hash.contains_key(field));
+        let holds = match condition {
+            Condition::Always => true,
+            Condition::Missing => !pairs.iter().any(|(field, _)| has(field)),
+            Condition::Present => pairs.iter().all(|(field, _)| has(field)),
+        };
+        if !holds {
+            return Ok(Reply::flag(false));
+        }
+        let (is_new, clocks) = (there.is_none(), self.clocks());
+        let deadline = match lifetime {
+            Lifetime::Until(expiry) => Some(clocks.deadline(expiry)),
+            Lifetime::Endless | Lifetime::Keep => None,
+        };
+        let is_due = deadline.is_some_and(|deadline| clocks.has_passed(deadline));
+        if is_due && is_new {
+            // Then it is there for no moment here, and for one in Redis.
+            self.note(key, What::New);
+        }
+        self.edit(key, Missing::Create, None, |hash: &mut Hash| {
+            for (field, value) in pairs {
+                if is_due {
+                    hash.swap_remove(field);
+                } else if lifetime == Lifetime::Keep {
+                    hash.replace(field.clone(), value.clone());
+                } else {
+                    hash.insert(field.clone(), value.clone());
+                    hash.set_deadline(field, deadline);
+                }
+            }
+            Ok(((), Change::Changed))
+        })?;
+        self.note(key, What::SetFields);
+        let fields = pairs.iter().map(|(field, _)| field);
+        let removed = if is_due { fields.cloned().collect() } else { Vec::new() };
+        let is_changed = deadline.is_some() && !is_due;
+        let done = Outcome { is_changed, removed, ..Outcome::default() };
+        self.note_fields(key, &done, What::ExpireFields);
+        if !is_due && !self.is_plain() {
+            pairs.iter().for_each(|(field, _)| self.bind_value(key, Some(field)));
+        }
+        Ok(Reply::flag(true))
+    }
+
+    fn fields_take(&mut self, key: &Bytes, fields: &[Bytes]) -> Result<Reply, Error> {
+        let there = self.reader().collection::<Hash>(key)?;
+        if !there.is_some_and(|hash| fields.iter().any(|field| hash.contains_key(field))) {
+            return Ok(Reply::Array(vec![Reply::Nil; fields.len()]));
+        }
+        let taken =
+            self.edit(key, Missing::Leave, Some(What::DeleteFields), |hash: &mut Hash| {
+                let take = |field: &Bytes| Reply::bulk_or_nil(hash.swap_remove(field));
+                Ok((fields.iter().map(take).collect(), Change::Changed))
+            })?;
+        fields.iter().for_each(|field| self.unbind(key, field));
+        Ok(Reply::Array(taken.unwrap_or_default()))
+    }
+}
+
+/// Gives one field another deadline, or none, and tells what became of it.
+fn one_expires(
+    hash: &mut Hash,
+    field: &Bytes,
+    deadline: Option<Deadline>,
+    replace: Replace,
+    clocks: Clocks,
+    done: &mut Outcome,
+) -> Reply {
+    if !hash.contains_key(field) {
+        return NO_FIELD;
+    }
+    let old = hash.deadline(field);
+    let Some(new) = deadline else {
+        if old.is_none() {
+            return NO_DEADLINE;
+        }
+        hash.set_deadline(field, None);
+        done.is_changed = true;
+        return Reply::Integer(1);
+    };
+    if !is_replaced(clocks, replace, old, new) {
+        return Reply::Integer(0);
+    }
+    if clocks.has_passed(new) {
+        hash.swap_remove(field);
+        done.removed.push(field.clone());
+        return Reply::Integer(2);
+    }
+    hash.set_deadline(field, deadline);
+    done.is_changed = true;
+    Reply::Integer(1)
+}

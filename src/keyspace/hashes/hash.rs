@@ -1,0 +1,340 @@
+//! What hash commands do.
+//!
+//! Owns the hash half of `apply` and `read`; what the commands are stands in `command/hash.rs`. Invariant: a command that
+//! would change nothing does not touch the hash, so that one shared with a snapshot is not copied for it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use indexmap::{IndexMap, IndexSet};
+
+use crate::command::arguments::parse_integer;
+use crate::command::bound::Exchange;
+use crate::command::number::Float;
+use crate::command::scan::Page;
+use crate::command::{Error, HashCommand, Reply};
+use crate::keyspace::What;
+use crate::keyspace::answer::Gathering;
+use crate::keyspace::collections::{sample, walk};
+use crate::keyspace::expiry::deadline::Clocks;
+use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::keyspace::records::value::Hash;
+
+impl<'a> Reader<'a> {
+    pub(crate) fn hash(&self, command: &HashCommand) -> Result<Reply, Error> {
+        let clocks = self.clocks();
+        match command {
+            HashCommand::Get { key, field } => {
+                let hash = self.hash_at(key)?;
+                Ok(Reply::bulk_or_nil(hash.and_then(|hash| hash.live(field, clocks)).cloned()))
+            }
+            HashCommand::GetEach { key, fields } => {
+                let hash = self.hash_at(key)?;
+                let value = |field: &Bytes| hash.and_then(|hash| hash.live(field, clocks)).cloned();
+                Ok(Reply::Array(fields.iter().map(value).map(Reply::bulk_or_nil).collect()))
+            }
+            HashCommand::GetAll { key } => Ok(self.hash_all(key)?.reply()),
+            HashCommand::Contains { key, field } => {
+                let hash = self.hash_at(key)?;
+                Ok(Reply::flag(hash.is_some_and(|hash| hash.live(field, clocks).is_some())))
+            }
+            HashCommand::Length { key } => {
+                let live = |hash: &Arc<Hash>| hash.len().saturating_sub(hash.expired(clocks));
+                Ok(Reply::count(self.hash_at(key)?.map_or(0, live)))
+            }
+            HashCommand::Fields { key } => Ok(self.hash_fields(key)?.reply()),
+            HashCommand::Values { key } => Ok(self.hash_values(key)?.reply()),
+            HashCommand::ValueLength { key, field } => {
+                let value = self.hash_at(key)?.and_then(|hash| hash.live(field, clocks));
+                Ok(Reply::count(value.map_or(0, Bytes::len)))
+            }
+            HashCommand::Scan { key, page } => Ok(self.hash_scan(key, page)?.reply()),
+            HashCommand::Random { key, count: None, .. } => self.hash_random(key),
+            HashCommand::Random { key, count: Some(count), with_values } => {
+                Ok(self.hash_sample(key, *count, *with_values)?.reply())
+            }
+            HashCommand::Timed(command) => self.timed(command),
+            HashCommand::Set { .. }
+            | HashCommand::SetIfAbsent { .. }
+            | HashCommand::Delete { .. }
+            | HashCommand::Increment { .. }
+            | HashCommand::IncrementFloat { .. } => {
+                unreachable!("a write does not reach the reader")
+            }
+        }
+    }
+
+    /// The hash behind a key. It is noted if a field has expired that the log has not yet declared gone.
+    pub(crate) fn hash_at(&self, key: &[u8]) -> Result<Option<&'a Arc<Hash>>, Error> {
+        let hash = self.shared::<Hash>(key)?;
+        let expired = |clocks| hash.map_or(0, |hash| hash.expired(clocks));
+        if hash.is_some_and(|hash| hash.has_deadlines())
+            && expired(self.clocks()) > expired(self.keyspace.clocks())
+        {
+            self.note_overdue();
+        }
+        Ok(hash)
+    }
+
+    /// The same to be read later, with what the clocks say now.
+    fn hash_now(&self, key: &[u8]) -> Result<(Arc<Hash>, Clocks), Error> {
+        Ok((self.hash_at(key)?.cloned().unwrap_or_default(), self.clocks()))
+    }
+
+    fn hash_scan(&self, key: &Bytes, page: &Page) -> Result<Gathering, Error> {
+        let (hash, clocks) = self.hash_now(key)?;
+        let len = hash.len();
+        let pair = move |place| {
+            hash.live_at(place, clocks).map(|(field, value)| [field.clone(), value.clone()])
+        };
+        Ok(walk::walk(page, len, len <= walk::ONE_PAGE_MAX, pair))
+    }
+
+    /// The answer to a command with as many elements as the client likes.
+    pub(crate) fn gather_hash(&self, command: &HashCommand) -> Option<Result<Gathering, Error>> {
+        if let HashCommand::GetAll { key } = command {
+            Some(self.hash_all(key))
+        } else if let HashCommand::Fields { key } = command {
+            Some(self.hash_fields(key))
+        } else if let HashCommand::Values { key } = command {
+            Some(self.hash_values(key))
+        } else if let HashCommand::Random { key, count: Some(count), with_values } = command {
+            Some(self.hash_sample(key, *count, *with_values))
+        } else if let HashCommand::Scan { key, page } = command {
+            Some(self.hash_scan(key, page))
+        } else {
+            None
+        }
+    }
+
+    fn hash_all(&self, key: &[u8]) -> Result<Gathering, Error> {
+        let (hash, clocks) = self.hash_now(key)?;
+        let words = (0..hash.len().saturating_mul(2)).map(move |word| {
+            let (field, value) = hash.live_at(word / 2, clocks)?;
+            Some(Reply::Bulk(if word % 2 == 0 { field.clone() } else { value.clone() }))
+        });
+        Ok(Gathering::new(Reply::Map, words))
+    }
+
+    fn hash_fields(&self, key: &[u8]) -> Result<Gathering, Error> {
+        let (hash, clocks) = self.hash_now(key)?;
+        let fields = (0..hash.len()).map(move |place| {
+            hash.live_at(place, clocks).map(|(field, _)| Reply::Bulk(field.clone()))
+        });
+        Ok(Gathering::new(Reply::Array, fields))
+    }
+
+    fn hash_values(&self, key: &[u8]) -> Result<Gathering, Error> {
+        let (hash, clocks) = self.hash_now(key)?;
+        let values = (0..hash.len()).map(move |place| {
+            hash.live_at(place, clocks).map(|(_, value)| Reply::Bulk(value.clone()))
+        });
+        Ok(Gathering::new(Reply::Array, values))
+    }
+
+    fn hash_random(&self, key: &Bytes) -> Result<Reply, Error> {
+        let (hash, clocks) = self.hash_now(key)?;
+        let (start, len) = (self.random().below(hash.len()), hash.len());
+        // The next one if that has expired.
+        let mut fields =
+            (start..len).chain(0..start).filter_map(|place| hash.live_at(place, clocks));
+        Ok(Reply::bulk_or_nil(fields.next().map(|(field, _)| field.clone())))
+    }
+
+    fn hash_sample(&self, key: &Bytes, count: i64, with_values: bool) -> Result<Gathering, Error> {
+        let shape = if with_values { Reply::Pairs } else { Reply::Array };
+        let (hash, clocks) = self.hash_now(key)?;
+        let (random, len, wanted) = (self.random(), hash.len(), count.unsigned_abs());
+        let show = move |place| {
+            let (field, value) = hash.live_at(place, clocks).unzip();
+            let value = value.filter(|_| with_values);
+            [field, value].map(|word| word.cloned().map(Reply::Bulk))
+        };
+        Ok(if count < 0 && len > 0 {
+            Gathering::new(shape, sample::repeated(random, len, wanted, show))
+        } else {
+            Gathering::new(shape, sample::distinct(random, len, wanted).flat_map(show))
+        })
+    }
+}
+
+impl Writer<'_> {
+    pub(crate) fn hash(&mut self, command: &HashCommand) -> Result<Reply, Error> {
+        self.expire_named(command);
+        match command {
+            HashCommand::Timed(command) => self.timed(command),
+            HashCommand::Set { key, pairs, reply_ok } => self.hash_set(key, pairs, *reply_ok),
+            HashCommand::SetIfAbsent { key, field, value } => {
+                self.hash_set_if_absent(key, field, value)
+            }
+            HashCommand::Delete { key, fields } => self.hash_delete(key, fields),
+            HashCommand::Increment { key, field, increment } => {
+                self.hash_increment(key, field, *increment)
+            }
+            HashCommand::IncrementFloat { key, field, increment } => {
+                self.hash_increment_float(key, field, increment)
+            }
+            HashCommand::Get { .. }
+            | HashCommand::GetEach { .. }
+            | HashCommand::GetAll { .. }
+            | HashCommand::Contains { .. }
+            | HashCommand::Length { .. }
+            | HashCommand::Fields { .. }
+            | HashCommand::Values { .. }
+            | HashCommand::ValueLength { .. }
+            | HashCommand::Scan { .. }
+            | HashCommand::Random { .. } => self.reader().hash(command),
+        }
+    }
+
+    fn hash_set(
+        &mut self,
+        key: &Bytes,
+        pairs: &[(Bytes, Bytes)],
+        reply_ok: bool,
+    ) -> Result<Reply, Error> {
+        let added = self.hash_put(key, pairs, What::SetFields)?;
+        if !self.is_plain() {
+            pairs.iter().for_each(|(field, _)| self.bind_value(key, Some(field)));
+        }
+        Ok(if reply_ok { Reply::Ok } else { Reply::count(added) })
+    }
+
+    /// Sets fields and leaves it to the caller to whom they are bound; gives how many are new.
+    fn hash_put(
+        &mut self,
+        key: &Bytes,
+        pairs: &[(Bytes, Bytes)],
+        what: What,
+    ) -> Result<usize, Error> {
+        // A number that is changed by an amount keeps its deadline.
+        let keeps = what != What::SetFields;
+        let added = self.edit(key, Missing::Create, Some(what), |hash: &mut Hash| {
+            let mut added = 0;
+            for (field, value) in pairs {
+                let (field, value) = (field.clone(), value.clone());
+                let old =
+                    if keeps { hash.replace(field, value) } else { hash.insert(field, value) };
+                added += usize::from(old.is_none());
+            }
+            Ok((added, Change::Changed))
+        })?;
+        Ok(added.unwrap_or(0))
+    }
+
+    fn hash_set_if_absent(
+        &mut self,
+        key: &Bytes,
+        field: &Bytes,
+        value: &Bytes,
+    ) -> Result<Reply, Error> {
+        let there = self.reader().collection::<Hash>(key)?;
+        if there.is_some_and(|hash| hash.contains_key(field)) {
+            return Ok(Reply::Integer(0));
+        }
+        self.hash_set(key, &[(field.clone(), value.clone())], false)
+    }
+
+    /// Sets a field, unless it is another node's.
+    pub(crate) fn hash_set_own(
+        &mut self,
+        key: &Bytes,
+        field: &Bytes,
+        value: &Bytes,
+    ) -> Result<Reply, Error> {
+        let there = self.reader().collection::<Hash>(key)?;
+        if there.is_some_and(|hash| hash.contains_key(field)) && self.is_of_another(key, field) {
+            return Ok(Reply::Nil);
+        }
+        self.hash_set(key, &[(field.clone(), value.clone())], false)
+    }
+
+    /// Writes or removes the fields that hold what is expected, and leaves those that are written to their owners.
+    pub(crate) fn hash_exchange(
+        &mut self,
+        key: &Bytes,
+        fields: &[Exchange],
+    ) -> Result<Reply, Error> {
+        let there = self.reader().collection::<Hash>(key)?;
+        let holds = |one: &&Exchange| {
+            there.and_then(|hash| hash.get(&one.field)).is_some_and(|held| *held == one.held)
+        };
+        let mut pairs = IndexMap::new();
+        let mut gone = IndexSet::new();
+        for Exchange { field, value, .. } in fields.iter().filter(holds) {
+            // Each field once: what it holds afterwards is not what was expected.
+            if !pairs.contains_key(field) && !gone.contains(field) {
+                match value {
+                    Some(value) => drop(pairs.insert(field.clone(), value.clone())),
+                    None => drop(gone.insert(field.clone())),
+                }
+            }
+        }
+        let count = pairs.len().saturating_add(gone.len());
+        if !pairs.is_empty() {
+            let pairs: Vec<_> = pairs.into_iter().collect();
+            self.hash_put(key, &pairs, What::SetFields)?;
+            pairs.iter().for_each(|(field, _)| self.keep_owner(key, field));
+        }
+        if !gone.is_empty() {
+            let gone: Vec<_> = gone.into_iter().collect();
+            self.hash_delete(key, &gone)?;
+        }
+        Ok(Reply::count(count))
+    }
+
+    fn hash_delete(&mut self, key: &Bytes, fields: &[Bytes]) -> Result<Reply, Error> {
+        let there = self.reader().collection::<Hash>(key)?;
+        if !there.is_some_and(|hash| fields.iter().any(|field| hash.contains_key(field))) {
+            return Ok(Reply::Integer(0));
+        }
+        let removed =
+            self.edit(key, Missing::Leave, Some(What::DeleteFields), |hash: &mut Hash| {
+                let there = |field: &&Bytes| hash.swap_remove(field).is_some();
+                Ok((fields.iter().filter(there).count(), Change::Changed))
+            })?;
+        fields.iter().for_each(|field| self.unbind(key, field));
+        Ok(Reply::count(removed.unwrap_or(0)))
+    }
+
+    fn hash_increment(
+        &mut self,
+        key: &Bytes,
+        field: &Bytes,
+        increment: i64,
+    ) -> Result<Reply, Error> {
+        let hash = self.reader().collection::<Hash>(key)?;
+        let old = match hash.and_then(|hash| hash.get(field)) {
+            Some(text) => Some(parse_integer(text).ok_or(Error::HashNotInteger)?),
+            None => None,
+        };
+        let sum = old.unwrap_or(0).checked_add(increment).ok_or(Error::Overflow)?;
+        self.hash_put(key, &[(field.clone(), Bytes::from(sum.to_string()))], What::IncrementField)?;
+        self.bind_amount(key, Some(field), old, increment);
+        Ok(Reply::Integer(sum))
+    }
+
+    fn hash_increment_float(
+        &mut self,
+        key: &Bytes,
+        field: &Bytes,
+        increment: &Bytes,
+    ) -> Result<Reply, Error> {
+        let increment = Float::parse(increment).ok_or(Error::NotFloat)?;
+        if increment.is_infinite() {
+            return Err(Error::ValueNotFinite);
+        }
+        let hash = self.reader().collection::<Hash>(key)?;
+        let sum = match hash.and_then(|hash| hash.get(field)) {
+            Some(text) => {
+                let old = Float::parse(text).ok_or(Error::HashNotFloat)?;
+                old.checked_add(increment).ok_or(Error::NotFinite)?
+            }
+            None => increment,
+        };
+        let text = sum.to_text();
+        self.hash_put(key, &[(field.clone(), text.clone())], What::IncrementFieldByFloat)?;
+        self.unbind_value(key, Some(field));
+        Ok(Reply::Bulk(text))
+    }
+}

@@ -1,0 +1,265 @@
+//! Values in Redis' own format: what `DUMP` gives, what `RESTORE` takes, and a snapshot as an RDB file.
+//!
+//! Owns how a value of the keyspace becomes one of `rdb`, piece by piece, and the reverse. The bytes are the business of `rdb`.
+//! Invariant: nothing that has expired is written, and a deadline is written as an instant of Unix time.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::expire::Expiry;
+use crate::command::{Error, KeyCommand, Operation, Reply, Request};
+use crate::keyspace::answer::Gathering;
+use crate::keyspace::expiry::deadline::Clocks;
+use crate::keyspace::records::access::Reader;
+use crate::keyspace::records::value::{Hash, List, Record, Set, Value};
+use crate::keyspace::snapshot::Snapshot;
+use crate::keyspace::sorted_sets::members::SortedSet;
+use crate::keyspace::{Keyspace, streams};
+use crate::rdb::{self, FileEntry, FileWriter, Kind, put_count, put_field, put_score, put_text};
+
+/// How many elements are written at once.
+const PIECE: usize = 64;
+
+/// A file is given out in pieces of about so many bytes.
+const FILE_PIECE: usize = 256 * 1024;
+
+/// A value on its way out.
+struct Written {
+    kind: Kind,
+    pieces: Box<dyn Iterator<Item = Vec<u8>> + Send>,
+}
+
+impl Written {
+    /// A collection that counts `count` elements, each of which stands at one of `places` or has expired.
+    fn elements(
+        kind: Kind,
+        (mut head, count): (Vec<u8>, usize),
+        places: usize,
+        put: impl Fn(&mut Vec<u8>, usize) + Send + 'static,
+    ) -> Self {
+        put_count(&mut head, count as u64);
+        let pieces = (0..places).step_by(PIECE).map(move |first| {
+            let mut piece = Vec::new();
+            (first..places.min(first + PIECE)).for_each(|place| put(&mut piece, place));
+            piece
+        });
+        Self { kind, pieces: Box::new(std::iter::once(head).chain(pieces)) }
+    }
+
+    fn new(value: &Value, clocks: Clocks) -> Self {
+        match value {
+            Value::String(text) => {
+                let mut piece = Vec::with_capacity(text.len().saturating_add(9));
+                put_text(&mut piece, text);
+                Self { kind: Kind::String, pieces: Box::new(std::iter::once(piece)) }
+            }
+            Value::List(list) => {
+                let (list, len) = (Arc::clone(list), list.len());
+                Self::elements(Kind::List, (Vec::new(), len), len, move |piece, place| {
+                    list.get(place).into_iter().for_each(|element| put_text(piece, element));
+                })
+            }
+            Value::Set(set) => {
+                let (set, len) = (Arc::clone(set), set.len());
+                Self::elements(Kind::Set, (Vec::new(), len), len, move |piece, place| {
+                    set.at(place).into_iter().for_each(|member| put_text(piece, &member));
+                })
+            }
+            Value::Sorted(set) => {
+                let (set, len) = (Arc::clone(set), set.len());
+                Self::elements(Kind::Sorted, (Vec::new(), len), len, move |piece, rank| {
+                    if let Some((member, score)) = set.at_rank(rank) {
+                        put_text(piece, member);
+                        put_score(piece, score);
+                    }
+                })
+            }
+            Value::Hash(hash) => Self::hash(Arc::clone(hash), clocks),
+            Value::Stream(stream) => {
+                let stream = Arc::clone(stream);
+                let all = move || {
+                    let mut piece = Vec::new();
+                    streams::dump::plain(&stream, clocks).put(&mut piece);
+                    piece
+                };
+                Self { kind: Kind::Stream, pieces: Box::new(std::iter::once_with(all)) }
+            }
+        }
+    }
+
+    fn hash(hash: Arc<Hash>, clocks: Clocks) -> Self {
+        let (len, count) = (hash.len(), hash.len().saturating_sub(hash.expired(clocks)));
+        let instant = move |at| clocks.instant(at).as_millis();
+        let first = hash.first_due().into_iter().flatten().map(instant).min();
+        let (kind, head) = match first {
+            None => (Kind::Hash, Vec::new()),
+            Some(first) => (Kind::ExpiringHash, first.to_le_bytes().to_vec()),
+        };
+        Self::elements(kind, (head, count), len, move |piece, place| {
+            match (hash.live_at(place, clocks), first) {
+                (None, _) => {}
+                (Some((field, value)), None) => {
+                    put_text(piece, field);
+                    put_text(piece, value);
+                }
+                (Some((field, value)), Some(first)) => {
+                    put_field(piece, first, field, value, hash.deadline(field).map(instant));
+                }
+            }
+        })
+    }
+}
+
+impl Reader<'_> {
+    /// The answer to `DUMP`.
+    pub(crate) fn dump(&self, key: &[u8]) -> Gathering {
+        let Some(record) = self.record(key) else {
+            return Gathering::new(|_| Reply::Nil, std::iter::empty());
+        };
+        if let Value::Hash(_) = record.value {
+            // It notes whether a field has expired that the log has not yet declared gone.
+            let _hash = self.hash_at(key);
+        }
+        let Written { kind, pieces } = Written::new(&record.value, self.clocks());
+        let pieces = std::iter::once(vec![kind.number()]).chain(pieces);
+        let join = |pieces: Vec<Reply>| {
+            let bytes = |piece: &Reply| {
+                if let Reply::Bulk(piece) = piece { piece.clone() } else { Bytes::new() }
+            };
+            let mut payload = pieces.iter().map(bytes).collect::<Vec<_>>().concat();
+            rdb::end_payload(&mut payload);
+            Reply::Bulk(payload.into())
+        };
+        let pieces = pieces.map(|piece| Some(Reply::Bulk(piece.into())));
+        // A stream is one piece, which is made once the state's lock is given back.
+        let is_stream = matches!(record.value, Value::Stream(_));
+        Gathering::new(join, pieces).weighing(if is_stream { usize::MAX } else { PIECE })
+    }
+}
+
+/// What `DUMP` gives for a value, in one step.
+pub(crate) fn payload(value: &Value, clocks: Clocks) -> Vec<u8> {
+    let Written { kind, pieces } = Written::new(value, clocks);
+    let mut payload = vec![kind.number()];
+    pieces.for_each(|piece| payload.extend(piece));
+    rdb::end_payload(&mut payload);
+    payload
+}
+
+/// Makes a value of the keyspace.
+///
+/// # Errors
+/// For a stream that makes no sense.
+pub(crate) fn load(value: &rdb::Value, clocks: Clocks) -> Result<Value, Error> {
+    Ok(match value {
+        rdb::Value::String(text) => Value::String(text.into()),
+        rdb::Value::List(elements) => {
+            let mut list = List::default();
+            elements.iter().for_each(|element| list.push_back(element.clone()));
+            Value::List(Arc::new(list))
+        }
+        rdb::Value::Set(members) => {
+            let mut set = Set::default();
+            for member in members {
+                set.insert(member);
+            }
+            Value::Set(Arc::new(set))
+        }
+        rdb::Value::Sorted(members) => {
+            let mut set = SortedSet::default();
+            for (member, score) in members {
+                set.insert(member, *score);
+            }
+            Value::Sorted(Arc::new(set))
+        }
+        rdb::Value::Hash(fields) => {
+            let mut hash = Hash::default();
+            for rdb::Field { name, value, deadline } in fields {
+                hash.insert(name.clone(), value.clone());
+                let at = deadline.map(|at| Expiry::At(i64::try_from(at).unwrap_or(i64::MAX)));
+                if let Some(at) = at {
+                    hash.set_deadline(name, Some(clocks.deadline(at)));
+                }
+            }
+            Value::Hash(Arc::new(hash))
+        }
+        rdb::Value::Stream(stream) => Value::Stream(Arc::new(streams::dump::load(stream, clocks)?)),
+    })
+}
+
+impl Keyspace {
+    /// Puts a key of an RDB file, whatever stood there.
+    ///
+    /// # Errors
+    /// When there is no such database, or the value is larger than the limits allow.
+    pub fn load(&mut self, entry: FileEntry) -> Result<(), Error> {
+        let FileEntry { database, key, deadline, value } = entry;
+        let database = u8::try_from(database).map_err(|_| Error::DatabaseOutOfRange)?;
+        let expiry = deadline.map(|at| Expiry::At(i64::try_from(at).unwrap_or(i64::MAX)));
+        let value = Box::new(value);
+        let restore = KeyCommand::Restore { key, value, expiry, replace: true };
+        let request = Request::One(Operation::new(database, restore.into()));
+        let reply = self.apply_request(self.now, &request);
+        if let Reply::Error(error) = reply { Err(error) } else { Ok(()) }
+    }
+}
+
+impl Snapshot {
+    pub(in crate::keyspace) const fn clocks(&self) -> Clocks {
+        Clocks { steady: self.now, offset: self.offset, expires: true }
+    }
+
+    /// Encodes all keys as an RDB file, piece by piece, which Redis loads. What is bound to a process is in it like
+    /// everything else.
+    pub fn redis_file(&self) -> impl Iterator<Item = Bytes> + use<'_> {
+        self.redis_file_of(&|_, _| true)
+    }
+
+    /// The same with only some keys, each asked for by its database and its name.
+    pub(crate) fn redis_file_of<'a>(
+        &'a self,
+        is_meant: &'a (dyn Fn(u8, &[u8]) -> bool + Sync),
+    ) -> impl Iterator<Item = Bytes> + use<'a> {
+        let clocks = self.clocks();
+        let keys = (0_u8..).zip(&self.databases).flat_map(move |(number, (_, shards, _))| {
+            let records = shards.iter().flat_map(|shard| shard.iter());
+            let mut records = records
+                .filter(move |(key, it)| it.is_live(clocks) && is_meant(number, key))
+                .peekable();
+            let mut begin = Vec::new();
+            if records.peek().is_some() {
+                FileWriter::put_database(&mut begin, number);
+            }
+            std::iter::once(begin)
+                .chain(records.flat_map(move |(key, record)| key_pieces(key, record, clocks)))
+        });
+        let mut writer = Some(FileWriter::default());
+        let mut keys = std::iter::once(FileWriter::begin()).chain(keys).fuse();
+        std::iter::from_fn(move || {
+            let mut piece = Vec::new();
+            while piece.len() < FILE_PIECE
+                && let Some(next) = keys.next()
+            {
+                piece.extend(next);
+            }
+            if piece.is_empty() {
+                return Some(writer.take()?.end().into());
+            }
+            writer.as_mut()?.add(&piece);
+            Some(piece.into())
+        })
+    }
+}
+
+fn key_pieces(
+    key: &[u8],
+    record: &Record,
+    clocks: Clocks,
+) -> impl Iterator<Item = Vec<u8>> + use<> {
+    let Written { kind, pieces } = Written::new(&record.value, clocks);
+    let deadline = record.deadline().map(|at| clocks.instant(at).as_millis());
+    let mut head = Vec::new();
+    FileWriter::put_key(&mut head, kind, key, deadline);
+    std::iter::once(head).chain(pieces)
+}

@@ -1,0 +1,155 @@
+//! What commands tell that look behind a key.
+//!
+//! Owns the names of encodings and the estimate of memory; what the commands are stands in `command/inspect.rs`.
+//! Invariant: what is told depends on the value alone, so that every node tells the same.
+
+use bytes::Bytes;
+
+use crate::command::arguments::parse_integer;
+use crate::command::inspect::{MEMORY_HELP, OBJECT_HELP};
+use crate::command::{Error, InspectCommand, Reply};
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::value::{Record, Set, Value};
+
+/// The longest string that Redis keeps together with its header. Source: Redis 7.2, `OBJ_ENCODING_EMBSTR_SIZE_LIMIT`.
+const EMBEDDED_MAX: usize = 44;
+
+/// The most fields, and the longest field or value, of a hash that Redis keeps flat. Source: Redis 7.0,
+/// `hash-max-listpack-entries` and `hash-max-listpack-value`.
+const FLAT_FIELDS_MAX: usize = 512;
+const FLAT_LENGTH_MAX: usize = 64;
+
+/// The most members of a sorted set that Redis keeps flat. Source: Redis 7.2, `zset-max-listpack-entries`.
+const FLAT_MEMBERS_MAX: usize = 128;
+
+/// Integers below it are shared by Redis. Source: Redis 7.2, `OBJ_SHARED_INTEGERS`.
+const SHARED_INTEGERS: i64 = 10_000;
+
+/// What a key costs beside its bytes: its place in a shard, its record, a share of the table.
+const KEY_COST: u64 = 128;
+
+/// What an element costs beside its bytes, and what a number in a set of integers costs altogether.
+const ELEMENT_COST: u64 = 48;
+const INTEGER_COST: u64 = 8;
+
+/// What a member of a sorted set costs beside its bytes.
+const SORTED_COST: u64 = 72;
+
+/// What a block of entries costs beside its bytes, and what a pending entry costs.
+const BLOCK_COST: u64 = 96;
+const PENDING_COST: u64 = 72;
+
+impl Reader<'_> {
+    pub(crate) fn inspect(&self, command: &InspectCommand) -> Result<Reply, Error> {
+        let tell =
+            |key: &Bytes, tell: &dyn Fn(&Record) -> Reply| self.peek(key).map_or(Reply::Nil, tell);
+        Ok(match command {
+            InspectCommand::Encoding { key } => tell(key, &|record| {
+                Reply::Bulk(Bytes::from_static(encoding(&record.value).as_bytes()))
+            }),
+            InspectCommand::References { key } => tell(key, &|record| {
+                Reply::Integer(if is_shared(&record.value) { i64::from(i32::MAX) } else { 1 })
+            }),
+            InspectCommand::Idle { key } => tell(key, &|_| Reply::Integer(0)),
+            InspectCommand::Frequency { key } => tell(key, &|_| {
+                Reply::Error(Error::text(
+                    "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching between policies at runtime LRU and LFU data will take some time to adjust.",
+                ))
+            }),
+            InspectCommand::Memory { key, samples } => tell(key, &|record| {
+                let bytes = memory(&record.value, *samples).saturating_add(key.len() as u64);
+                Reply::Integer(i64::try_from(bytes.saturating_add(KEY_COST)).unwrap_or(i64::MAX))
+            }),
+            InspectCommand::Help { memory } => {
+                let lines = if *memory { MEMORY_HELP } else { OBJECT_HELP };
+                Reply::Array(lines.iter().copied().map(Reply::Status).collect())
+            }
+        })
+    }
+}
+
+impl Writer<'_> {
+    pub(crate) fn inspect(&mut self, command: &InspectCommand) -> Result<Reply, Error> {
+        self.reader().inspect(command)
+    }
+}
+
+/// The name of the form in which Redis 7.0 would keep a value that was written at once.
+fn encoding(value: &Value) -> &'static str {
+    match value {
+        Value::String(text) if parse_integer(text).is_some() => "int",
+        Value::String(text) if text.len() <= EMBEDDED_MAX => "embstr",
+        Value::String(_) => "raw",
+        Value::Hash(hash) => {
+            let mut lengths = hash.iter().map(|(field, value)| field.len().max(value.len()));
+            let is_flat =
+                hash.len() <= FLAT_FIELDS_MAX && lengths.all(|length| length <= FLAT_LENGTH_MAX);
+            match (is_flat, hash.has_deadlines()) {
+                (true, false) => "listpack",
+                (true, true) => "listpackex",
+                (false, _) => "hashtable",
+            }
+        }
+        Value::Set(set) => match &**set {
+            Set::Integers(_) => "intset",
+            Set::Members(_) => "hashtable",
+        },
+        Value::List(_) => "quicklist",
+        Value::Stream(_) => "stream",
+        Value::Sorted(set) => {
+            let is_flat = set.len() <= FLAT_MEMBERS_MAX
+                && set.iter().all(|(member, _)| member.len() <= FLAT_LENGTH_MAX);
+            if is_flat { "listpack" } else { "skiplist" }
+        }
+    }
+}
+
+fn is_shared(value: &Value) -> bool {
+    let Value::String(text) = value else {
+        return false;
+    };
+    parse_integer(text).is_some_and(|number| (0..SHARED_INTEGERS).contains(&number))
+}
+
+/// The bytes of a value, estimated from its first `samples` elements, or all of them for 0.
+fn memory(value: &Value, samples: u64) -> u64 {
+    let measured = usize::try_from(samples).ok().filter(|samples| *samples > 0);
+    let measured = measured.unwrap_or(usize::MAX);
+    let cost = |bytes: &Bytes| ELEMENT_COST.saturating_add(bytes.len() as u64);
+    match value {
+        Value::String(text) => text.len() as u64,
+        Value::Set(set) => match &**set {
+            Set::Integers(numbers) => INTEGER_COST.saturating_mul(numbers.len() as u64),
+            Set::Members(members) => {
+                let costs = members.iter().map(|(member, ())| cost(member));
+                extend(costs.take(measured), members.len())
+            }
+        },
+        Value::Hash(hash) => {
+            let costs = hash.iter().map(|(field, value)| cost(field).saturating_add(cost(value)));
+            extend(costs.take(measured), hash.len())
+        }
+        Value::List(list) => extend(list.iter().take(measured).map(cost), list.len()),
+        Value::Stream(stream) => {
+            let costs =
+                stream.blocks().map(|block| BLOCK_COST.saturating_add(block.bytes.len() as u64));
+            let pending = stream.groups.values().map(|group| group.len() as u64);
+            let pending = pending.fold(0, u64::saturating_add).saturating_mul(PENDING_COST);
+            extend(costs.take(measured), stream.count_blocks()).saturating_add(pending)
+        }
+        Value::Sorted(set) => {
+            let costs =
+                set.iter().map(|(member, _)| SORTED_COST.saturating_add(member.len() as u64));
+            extend(costs.take(measured), set.len())
+        }
+    }
+}
+
+/// What all elements cost if they are like the measured ones.
+fn extend(costs: impl Iterator<Item = u64>, elements: usize) -> u64 {
+    let (count, sum) = costs.fold((0_u64, 0_u64), |(count, sum), cost| {
+        (count.saturating_add(1), sum.saturating_add(cost))
+    });
+    let whole = u128::from(sum).saturating_mul(elements as u128) / u128::from(count.max(1));
+    u64::try_from(whole).unwrap_or(u64::MAX)
+}

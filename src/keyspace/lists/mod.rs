@@ -1,0 +1,4 @@
+//! Lists: their commands and their elements.
+
+pub(super) mod list;
+pub(super) mod sequence;

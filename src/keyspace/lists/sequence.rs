@@ -1,0 +1,99 @@
+//! A list as a value: its elements, and how many bytes they have together.
+//!
+//! Owns that count; `collections/chunks.rs` keeps the elements. Invariant: every change goes through this file, so the count is the sum of the
+//! elements' lengths.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::keyspace::collections::chunks::Chunks;
+use crate::keyspace::cost::footprint::{ELEMENT, parts};
+
+/// Elements from left to right.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct List {
+    elements: Chunks<Bytes>,
+    bytes: usize,
+}
+
+impl List {
+    pub(crate) fn len(&self) -> usize {
+        self.elements.len()
+    }
+
+    pub(crate) fn footprint(&self) -> u64 {
+        parts(self.len(), ELEMENT, self.bytes)
+    }
+
+    pub(crate) fn get(&self, place: usize) -> Option<&Bytes> {
+        self.elements.get(place)
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &Bytes> {
+        self.elements.iter()
+    }
+
+    /// Replaces the element at a place, and gives the one that stood there.
+    pub(crate) fn replace(&mut self, place: usize, element: Bytes) -> Option<Bytes> {
+        let there = self.elements.get_mut(place)?;
+        self.bytes = self.bytes + element.len() - there.len();
+        Some(std::mem::replace(there, element))
+    }
+
+    pub(crate) fn push_back(&mut self, element: Bytes) {
+        self.bytes += element.len();
+        self.elements.push_back(element);
+    }
+
+    pub(crate) fn push_front(&mut self, element: Bytes) {
+        self.bytes += element.len();
+        self.elements.push_front(element);
+    }
+
+    pub(crate) fn pop_back(&mut self) -> Option<Bytes> {
+        self.elements.pop_back().inspect(|element| self.bytes -= element.len())
+    }
+
+    pub(crate) fn pop_front(&mut self) -> Option<Bytes> {
+        self.elements.pop_front().inspect(|element| self.bytes -= element.len())
+    }
+
+    /// Puts an element before the one at `place`, or behind all others.
+    pub(crate) fn insert(&mut self, place: usize, element: Bytes) {
+        self.bytes += element.len();
+        self.elements.insert(place, element);
+    }
+
+    /// Keeps the elements at `kept` alone; gives those before and those behind. Measures all but the longest of the three parts.
+    pub(crate) fn trim(&mut self, kept: Range<usize>) -> [Self; 2] {
+        let ends = self.elements.trim(kept).map(|elements| Self { elements, bytes: 0 });
+        let ([mut before, mut behind], mut left) = (ends, self.bytes);
+        let mut all = [&mut before, &mut behind, self];
+        all.sort_by_key(|part| part.len());
+        let [short @ .., longest] = all;
+        for part in short {
+            part.bytes = part.iter().map(Bytes::len).sum();
+            left -= part.bytes;
+        }
+        longest.bytes = left;
+        [before, behind]
+    }
+
+    /// Keeps the elements that are wanted. Cost: O(n).
+    pub(crate) fn retain(&mut self, mut is_wanted: impl FnMut(&Bytes) -> bool) {
+        self.elements.retain(|element| {
+            let stays = is_wanted(element);
+            self.bytes -= if stays { 0 } else { element.len() };
+            stays
+        });
+    }
+}
+
+impl FromIterator<Bytes> for List {
+    fn from_iter<I: IntoIterator<Item = Bytes>>(elements: I) -> Self {
+        let mut list = Self::default();
+        elements.into_iter().for_each(|element| list.push_back(element));
+        list
+    }
+}

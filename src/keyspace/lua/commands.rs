@@ -1,0 +1,133 @@
+//! What commands about Lua scripts do to the replicated state.
+//!
+//! Owns the repetition of what a script wrote that the leader has run. Runs no Lua; `rehearsal.rs` lets the leader do that before an entry is
+//! logged. Invariant: a script's writes take effect on the state on which it ran, or not at all.
+
+use super::store::ScriptStore;
+use crate::command::script::{Ran, ScriptName, Write};
+use crate::command::{Error, Reply, ScriptCommand};
+use crate::keyspace::Effects;
+use crate::keyspace::cost::quota::Allowance;
+use crate::keyspace::records::access::{Reader, Writer};
+
+impl Reader<'_> {
+    pub(crate) fn script(&self, command: &ScriptCommand) -> Result<Reply, Error> {
+        let ScriptCommand::Exists { names } = command else {
+            unreachable!("a write does not reach the reader")
+        };
+        let is_kept = |name: &Option<ScriptName>| {
+            Reply::flag(name.is_some_and(|name| self.keyspace.scripts.get(name).is_some()))
+        };
+        Ok(Reply::Array(names.iter().map(is_kept).collect()))
+    }
+}
+
+impl Writer<'_> {
+    pub(crate) fn script(&mut self, command: &ScriptCommand, effects: &mut Effects) -> Reply {
+        match command {
+            ScriptCommand::Ran(ran) => self.repeat(ran, effects),
+            ScriptCommand::Loaded { body } => {
+                self.keyspace.scripts.load(body.clone());
+                Reply::Bulk(ScriptName::of(body).to_string().into())
+            }
+            ScriptCommand::Flush => {
+                self.keyspace.scripts = ScriptStore::default();
+                Reply::Ok
+            }
+            ScriptCommand::Exists { .. } => self.reader().command(&command.clone().into()),
+            ScriptCommand::Run(_) | ScriptCommand::Load { .. } => {
+                let Some(mut rehearsal) = effects.rehearsal.take() else {
+                    // It came into the log by a way on which no leader runs scripts.
+                    return Error::text("TRYAGAIN the script was not run; it had no effect").into();
+                };
+                let reply = rehearsal.run(self, command, effects);
+                effects.rehearsal = Some(rehearsal);
+                reply
+            }
+        }
+    }
+
+    /// Does what a script did.
+    fn repeat(&mut self, ran: &Ran, effects: &mut Effects) -> Reply {
+        let Some(revision) = ran.revision else { return ran.reply.clone() };
+        if revision != self.keyspace.revision {
+            return Error::text("TRYAGAIN the script ran on another state; it had no effect")
+                .into();
+        }
+        for write in &ran.writes {
+            self.keyspace.revision = revision.saturating_add(write.after);
+            self.called(write, effects);
+        }
+        self.keyspace.revision = revision.saturating_add(ran.calls);
+        if let Some(body) = &ran.kept {
+            self.keyspace.scripts.keep(body.clone());
+        }
+        ran.reply.clone()
+    }
+
+    fn called(&mut self, write: &Write, effects: &mut Effects) {
+        // The reply was for the script, and is not kept until the entry is answered.
+        let elements = std::mem::take(&mut self.keyspace.elements);
+        self.keyspace.allowing(Allowance::Any, |state| {
+            state.operation(self.session, None, &write.operation(), effects)
+        });
+        self.keyspace.elements = elements;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::command::script::{Ran, Write, Written};
+    use crate::command::{Command, Operation, Reply, Request, ScriptCommand};
+    use crate::keyspace::{Keyspace, Limits, Restore};
+    use crate::time::Timestamp;
+
+    fn command(request: &str) -> Command {
+        let words: Vec<_> = request.split(' ').map(|word| word.to_owned().into()).collect();
+        Command::parse(&words).unwrap()
+    }
+
+    fn ask(keyspace: &mut Keyspace, command: Command) -> Reply {
+        let request = Request::One(Operation::new(0, command));
+        keyspace.apply_request(Timestamp::from_millis(1), &request)
+    }
+
+    /// What a script did that began at `revision`: it called three commands, of which the last one wrote.
+    fn ran(revision: u64) -> Command {
+        let command = Written(command("INCR n"));
+        let write = Write { after: 2, database: 0, binding: Default::default(), command };
+        let (kept, reply) = (Some("return 1".into()), Reply::Integer(7));
+        let ran = Ran { revision: Some(revision), writes: vec![write], calls: 3, kept, reply };
+        Command::Script(ScriptCommand::Ran(Box::new(ran)))
+    }
+
+    #[test]
+    fn a_script_is_repeated_on_its_own_state_only() {
+        let mut keyspace = Keyspace::new(Limits::default());
+        ask(&mut keyspace, command("SET k v"));
+        for revision in [1, 3, 9] {
+            let Reply::Error(error) = ask(&mut keyspace.fork(), ran(revision)) else {
+                panic!("it ran at {revision}");
+            };
+            assert!(error.to_string().starts_with("TRYAGAIN "), "{error}");
+        }
+        assert_eq!(ask(&mut keyspace, ran(2)), Reply::Integer(7));
+        assert_eq!(keyspace.revision(), 5, "reads count too: what is drawn at random follows it");
+        assert_eq!(ask(&mut keyspace, command("INCR n")), Reply::Integer(2));
+    }
+
+    #[test]
+    fn kept_scripts_are_in_a_snapshot() {
+        let mut keyspace = Keyspace::new(Limits::default());
+        ask(&mut keyspace, ran(1));
+        ask(&mut keyspace, ScriptCommand::Loaded { body: "return 2".into() }.into());
+        let mut restore = Restore::new(Limits::default());
+        keyspace.snapshot().chunks().for_each(|chunk| restore.feed(&chunk).unwrap());
+        let restored = restore.finish().unwrap();
+        assert_eq!(restored.scripts.loaded().count(), 1);
+        let exists = command("SCRIPT EXISTS e0e1f9fabfc9d4800c877a703b823ac0578ff8db");
+        let reply = restored.read(Timestamp::ZERO, &Operation::new(0, exists));
+        assert_eq!(reply, Reply::Array(vec![Reply::Integer(1)]));
+        assert_eq!(restored.snapshot().digest(), keyspace.snapshot().digest());
+    }
+}

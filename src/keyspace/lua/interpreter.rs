@@ -1,0 +1,71 @@
+//! What the leader's scripts need of a runtime, and the runtime of them.
+//!
+//! Owns the two traits between the keyspace and Lua. Neither knows the other. What a call does stands in `rehearsal.rs`.
+
+use std::collections::VecDeque;
+
+use bytes::Bytes;
+
+use crate::command::script::{Ran, Run, ScriptName};
+use crate::command::{Error, Reply};
+
+/// Runs Lua.
+pub trait Interpreter: std::fmt::Debug + Send {
+    /// Checks that a text is a script.
+    ///
+    /// # Errors
+    /// With Redis' text when it is none.
+    fn check(&mut self, name: ScriptName, body: &Bytes) -> Result<(), Error>;
+
+    /// Tells whether the scripts of the entry have had their time, so that those which were not run yet should not be.
+    fn is_late(&self) -> bool;
+
+    /// Runs a script. What it has written when it fails stays, as in Redis.
+    ///
+    /// # Errors
+    /// When it was stopped: then nothing of it may stay.
+    fn run(&mut self, script: &Run, body: &Bytes, calls: &mut dyn Calls) -> Result<Reply, Stopped>;
+}
+
+/// Why a script was stopped.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stopped {
+    /// What its caller gets.
+    pub error: Error,
+    /// Whether its time was up: then those behind it in the same entry are not run at all, so that others wait no longer.
+    pub is_late: bool,
+}
+
+/// What a script can call.
+pub trait Calls {
+    /// A number that differs from script to script, for what scripts draw at random.
+    fn rng_seed(&self) -> u64;
+
+    /// Forbids the script to write.
+    fn forbid_writes(&mut self);
+
+    /// Executes a command, its name first.
+    ///
+    /// # Errors
+    /// When the script has written more than a log entry takes, and is to be stopped.
+    fn call(&mut self, words: &[Bytes]) -> Result<Reply, Stopped>;
+}
+
+/// The bounds of what scripts do to the log.
+#[derive(Clone, Copy, Debug)]
+pub struct ScriptLimits {
+    /// The most bytes of what the scripts of an entry write and reply.
+    pub bytes_max: usize,
+    /// The longest key.
+    pub key_max: usize,
+}
+
+/// The scripts of one entry while they are run.
+#[derive(Debug)]
+pub(crate) struct Rehearsal {
+    pub(crate) interpreter: Box<dyn Interpreter>,
+    pub(crate) limits: ScriptLimits,
+    /// What each script did, in their order; none for one that has yet to be run.
+    pub(crate) ran: VecDeque<Option<Ran>>,
+    pub(crate) stopped: Option<Stopped>,
+}

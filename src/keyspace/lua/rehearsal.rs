@@ -1,0 +1,423 @@
+//! How the leader runs scripts: on a fork of the state, before their entry is logged.
+//!
+//! Owns what a script may call and what is noted of it, so that every node can do the same without Lua. Knows no Lua: it is handed in as an
+//! [`Interpreter`]. Invariant: a fork that has rehearsed an entry is in the state of a node that has applied what the entry
+//! became; where a script was stopped, the fork is of no use any more.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::interpreter::{Calls, Interpreter, Rehearsal, ScriptLimits, Stopped};
+use crate::codec;
+use crate::command::entry::{Binding, DATABASES};
+use crate::command::key::{busy_key, key_before_payload};
+use crate::command::reply::Message;
+use crate::command::script::{Ran, Run, ScriptName, Write, Written, no_script};
+use crate::command::table::{self, Spec};
+use crate::command::{
+    Action, Command, Entry, Error, Level, Operation, PublishCommand, Reply, Request, ScriptCommand,
+    SortCommand, made,
+};
+use crate::ids::SessionId;
+use crate::keyspace::cost::quota::{self, Allowance};
+use crate::keyspace::expiry::deadline::Deadline;
+use crate::keyspace::random::Random;
+use crate::keyspace::records::access::Writer;
+use crate::keyspace::records::value::Value;
+use crate::keyspace::{Effects, Event, Keyspace, Outcome};
+use crate::time::Timestamp;
+
+/// What an entry with scripts has become.
+#[derive(Debug)]
+pub enum Rehearsed {
+    /// The requests to be logged, with what each script did in its place.
+    Done(Arc<[Request]>),
+    /// A script was stopped; in these requests an error stands in its place. They are to be rehearsed anew, on a state that
+    /// does not have what it wrote.
+    Again(Arc<[Request]>),
+}
+
+impl Keyspace {
+    /// Applies an entry whose scripts have yet to be run, and runs them. Gives the interpreter back, and the entry's requests as they are
+    /// to be logged.
+    pub fn rehearse(
+        &mut self,
+        entry: &Entry,
+        interpreter: Box<dyn Interpreter>,
+        limits: ScriptLimits,
+    ) -> (Box<dyn Interpreter>, Rehearsed) {
+        let rehearsal = Rehearsal { interpreter, limits, ran: VecDeque::new(), stopped: None };
+        let mut effects = Effects { rehearsal: Some(rehearsal), ..Effects::default() };
+        let outcome = self.apply_with(0, entry, &mut effects);
+        let Rehearsal { interpreter, mut ran, stopped, .. } = effects.take_rehearsal();
+        if stopped.is_some() {
+            // What had an effect is run again.
+            let has_effect = |ran: &Ran| ran.revision.is_some();
+            ran.iter_mut().for_each(|ran| drop(ran.take_if(|ran| has_effect(ran))));
+        }
+        let requests = match &entry.action {
+            Action::Batch { requests, .. } => told(requests, &outcome, &mut ran, self.level),
+            Action::Open { .. }
+            | Action::Expire { .. }
+            | Action::Tick
+            | Action::SetUnixTime { .. }
+            | Action::Agree(_) => Arc::default(),
+        };
+        let is_done = stopped.is_none();
+        let rehearsed =
+            if is_done { Rehearsed::Done(requests) } else { Rehearsed::Again(requests) };
+        (interpreter, rehearsed)
+    }
+}
+
+impl Keyspace {
+    /// Applies one request outside the log, as [`Keyspace::apply_request`] does, and runs its scripts: for tests and tools on the bare
+    /// keyspace. Gives the interpreter back.
+    pub fn run_request(
+        &mut self,
+        at: Timestamp,
+        request: &Request,
+        interpreter: Box<dyn Interpreter>,
+        limits: ScriptLimits,
+    ) -> (Box<dyn Interpreter>, Reply) {
+        let before = self.fork();
+        let nothing = Request::Transaction { watched: Vec::new(), operations: Vec::new() };
+        self.apply_request(at, &nothing);
+        let rehearsal = Rehearsal { interpreter, limits, ran: VecDeque::new(), stopped: None };
+        let mut effects = Effects { rehearsal: Some(rehearsal), ..Effects::default() };
+        let reply = self.request(None, request, &mut effects);
+        let Rehearsal { interpreter, stopped, .. } = effects.take_rehearsal();
+        match stopped {
+            None => (interpreter, reply),
+            Some(stopped) => {
+                *self = before;
+                (interpreter, stopped.error.into())
+            }
+        }
+    }
+}
+
+impl Effects {
+    fn take_rehearsal(&mut self) -> Rehearsal {
+        self.rehearsal.take().expect("whoever takes it to run a script puts it back")
+    }
+}
+
+/// Puts what scripts did in their places.
+fn told(
+    requests: &Arc<[Request]>,
+    outcome: &Outcome,
+    ran: &mut VecDeque<Option<Ran>>,
+    level: Level,
+) -> Arc<[Request]> {
+    let Event::Replied { replies, .. } = &outcome.event else { return Arc::clone(requests) };
+    let mut tell = |operation: &Operation| {
+        let mut operation = operation.clone();
+        if let Command::Script(command) = &mut operation.command
+            && command.needs_lua()
+            && let Some(ran) = ran.pop_front().flatten()
+        {
+            let is_load = matches!(command, ScriptCommand::Load { .. }) && level >= Level::V0_3;
+            *command = match ran.kept.clone().filter(|_| is_load) {
+                Some(body) => ScriptCommand::Loaded { body },
+                None => ScriptCommand::Ran(Box::new(ran)),
+            };
+        }
+        operation
+    };
+    let tell = |(request, reply): (&Request, &Reply)| match request {
+        Request::One(operation) => Request::One(tell(operation)),
+        // A watched key has changed, or the state is full: none of it was run.
+        Request::Transaction { .. } if !matches!(reply, Reply::Array(_)) => request.clone(),
+        Request::Transaction { watched, operations } => {
+            let operations = operations.iter().map(&mut tell).collect();
+            Request::Transaction { watched: watched.clone(), operations }
+        }
+    };
+    requests.iter().zip(&**replies).map(tell).collect()
+}
+
+impl Rehearsal {
+    /// Runs a script, or checks the one that is to be kept.
+    pub(crate) fn run(
+        &mut self,
+        writer: &mut Writer<'_>,
+        command: &ScriptCommand,
+        effects: &mut Effects,
+    ) -> Reply {
+        if let Some(stopped) = &self.stopped {
+            // The state has what should not be there.
+            self.ran.push_back(stopped.is_late.then(|| Ran::nothing(busy())));
+            return Reply::Nil;
+        }
+        let ran = if let ScriptCommand::Run(run) = command {
+            self.run_one(writer, run, effects)
+        } else if let ScriptCommand::Load { body } = command {
+            Ok(self.load(writer, body))
+        } else {
+            unreachable!("nothing else needs Lua")
+        };
+        let ran = ran.unwrap_or_else(|mut stopped| {
+            let error = stopped.error.clone();
+            stopped.is_late |= self.interpreter.is_late();
+            self.stopped = Some(stopped);
+            Ran::nothing(error)
+        });
+        let reply = ran.reply.clone();
+        self.ran.push_back(Some(ran));
+        reply
+    }
+
+    fn load(&mut self, writer: &mut Writer<'_>, body: &Bytes) -> Ran {
+        let name = ScriptName::of(body);
+        if let Err(error) = self.interpreter.check(name, body) {
+            return Ran::nothing(error);
+        }
+        if writer.keyspace.level >= Level::V0_3 {
+            writer.keyspace.scripts.load(body.clone());
+        } else {
+            writer.keyspace.scripts.keep(body.clone());
+        }
+        Ran {
+            revision: Some(writer.keyspace.revision),
+            writes: Vec::new(),
+            calls: 0,
+            kept: Some(body.clone()),
+            reply: Reply::Bulk(name.to_string().into()),
+        }
+    }
+
+    fn run_one(
+        &mut self,
+        writer: &mut Writer<'_>,
+        run: &Run,
+        effects: &mut Effects,
+    ) -> Result<Ran, Stopped> {
+        let known = writer.keyspace.scripts.get(run.name).cloned();
+        let should_keep = writer.keyspace.scripts.should_keep(run.name);
+        let Some(body) = known.or_else(|| run.body.clone()) else {
+            return Ok(Ran::nothing(no_script()));
+        };
+        if let Err(error) = self.interpreter.check(run.name, &body) {
+            return Ok(Ran::nothing(error));
+        }
+        let revision = writer.keyspace.revision;
+        let binding = match writer.owner {
+            None => Binding::None,
+            Some(owner) if owner.client == 0 => Binding::Node,
+            Some(owner) => Binding::Client(owner.client),
+        };
+        let mut calls = Called {
+            allowance: writer.keyspace.allowance_of_script(),
+            keyspace: writer.keyspace,
+            effects,
+            session: writer.session,
+            database: writer.database,
+            binding,
+            bindings: &run.bindings,
+            is_read_only: run.is_read_only,
+            limits: self.limits,
+            revision,
+            writes: Vec::new(),
+            messages: Vec::new(),
+            bytes: 0,
+        };
+        let mut reply = self.interpreter.run(run, &body, &mut calls)?;
+        let Called { writes, messages, .. } = calls;
+        if !messages.is_empty() {
+            reply = Reply::Published(messages, Box::new(reply));
+        }
+        let calls = writer.keyspace.revision.saturating_sub(revision);
+        let kept = should_keep.then(|| body.clone());
+        if should_keep {
+            writer.keyspace.scripts.keep(body);
+        }
+        let ran = Ran { revision: Some(revision), writes, calls, kept, reply };
+        let size = codec::size_of(&ran);
+        if size > self.limits.bytes_max {
+            return Err(too_much(size, self.limits.bytes_max));
+        }
+        self.limits.bytes_max = self.limits.bytes_max.saturating_sub(size);
+        Ok(ran)
+    }
+}
+
+const fn busy() -> Error {
+    Error::text("BUSY a script that was sent before this one took too long; this one was not run")
+}
+
+fn too_much(size: usize, limit: usize) -> Stopped {
+    let text = format!(
+        "ERR the script wrote and replied {size} bytes, which exceeds the {limit} bytes that are left in its log entry; it had no effect"
+    );
+    Stopped { error: Error::Text(text.into()), is_late: false }
+}
+
+/// The calls of one script.
+struct Called<'a> {
+    /// How far it may grow the state once it has written.
+    allowance: Allowance,
+    keyspace: &'a mut Keyspace,
+    effects: &'a mut Effects,
+    session: Option<SessionId>,
+    database: u8,
+    binding: Binding,
+    bindings: &'a [(Bytes, Binding)],
+    is_read_only: bool,
+    limits: ScriptLimits,
+    /// The revision when the script began.
+    revision: u64,
+    writes: Vec<Write>,
+    messages: Vec<Message>,
+    /// How many bytes it has written.
+    bytes: usize,
+}
+
+impl Calls for Called<'_> {
+    fn rng_seed(&self) -> u64 {
+        // Mixed: Lua's generator takes 32 bits, and begins alike for seeds that are close.
+        Random::new(self.revision ^ self.keyspace.now.as_millis().rotate_left(32)).bits()
+    }
+
+    fn forbid_writes(&mut self) {
+        self.is_read_only = true;
+    }
+
+    fn call(&mut self, words: &[Bytes]) -> Result<Reply, Stopped> {
+        let Some(spec) = table::row_of(words) else {
+            return Ok(refused("ERR Unknown Redis command called from script"));
+        };
+        if !spec.accepts(words.len()) {
+            return Ok(refused("ERR Wrong number of args calling Redis command from script"));
+        }
+        if spec.has("noscript") {
+            return Ok(refused("ERR This Redis command is not allowed from script"));
+        }
+        if let ("publish" | "spublish", [_, channel, payload]) = (spec.name, words) {
+            let (channel, payload) = (channel.clone(), payload.clone());
+            let message = Message { is_sharded: spec.name == "spublish", channel, payload };
+            return self.publish(message, words);
+        }
+        if spec.parse.is_none() {
+            return Ok(self.call_door(spec, words));
+        }
+        if let Err(error) = Command::check_keys(words, self.limits.key_max) {
+            return Ok(error.into());
+        }
+        let limit = self.keyspace.limits.value_max;
+        if let Some(size) = words.iter().map(|word| word.len() as u64).find(|size| *size > limit) {
+            return Ok(Error::TooLong { size, limit }.into());
+        }
+        let exists = |key: Bytes| self.keyspace.live(self.database, &key).is_some();
+        let mut command = match Command::parse(words) {
+            Ok(command) => command,
+            Err(_) if key_before_payload(words).is_some_and(exists) => return Ok(busy_key().into()),
+            Err(error) => return Ok(error.into()),
+        };
+        // In a script, Redis sorts a set even where `BY` says not to.
+        if let Command::Sort(SortCommand::Give { query }) = &mut command
+            && query.by.as_ref().is_some_and(|by| !by.contains(&b'*'))
+            && self
+                .keyspace
+                .live(self.database, &query.key)
+                .is_some_and(|record| matches!(record.value, Value::Set(_)))
+        {
+            (query.by, query.is_alphabetic) = (None, true);
+        }
+        // Not as one of its writes: an older node could not read the entry.
+        if let Some(error) = self.keyspace.refusal_of_level(&command) {
+            return Ok(error.into());
+        }
+        self.execute(command, words)
+    }
+}
+
+impl Called<'_> {
+    fn publish(&mut self, message: Message, words: &[Bytes]) -> Result<Reply, Stopped> {
+        if self.is_read_only || self.keyspace.level >= Level::V0_3 {
+            return self.execute(Command::Publish(PublishCommand::Send(message)), words);
+        }
+        // The node that was asked sends it when the script has taken effect.
+        self.messages.push(message);
+        self.count(words)?;
+        Ok(Reply::Integer(0))
+    }
+
+    /// Applies a command, and notes it if it writes.
+    fn execute(&mut self, command: Command, words: &[Bytes]) -> Result<Reply, Stopped> {
+        let is_write = command.is_write();
+        if is_write && self.is_read_only {
+            return Ok(refused("ERR Write commands are not allowed from read-only scripts."));
+        }
+        let binding = if is_write { self.binding_of(&command) } else { Binding::None };
+        let operation = Operation { database: self.database, binding, command };
+        let after = self.keyspace.revision.saturating_sub(self.revision);
+        // What it reads is not kept until the entry is answered.
+        let elements = std::mem::take(&mut self.keyspace.elements);
+        let allowance = if self.writes.is_empty() { Allowance::Limit } else { self.allowance };
+        let reply = self.keyspace.allowing(allowance, |state| {
+            state.operation(self.session, None, &operation, self.effects)
+        });
+        self.keyspace.elements = elements;
+        if let Some(error) = quota::refusal_in(&reply).cloned() {
+            // No script expects an error between its writes, so all of them are undone.
+            let stopped = Stopped { error, is_late: false };
+            return if self.writes.is_empty() { Ok(reply) } else { Err(stopped) };
+        }
+        if is_write {
+            let Operation { database, binding, command } = operation;
+            self.writes.push(Write { after, database, binding, command: Written(command) });
+            self.count(words)?;
+        }
+        Ok(reply)
+    }
+
+    fn count(&mut self, words: &[Bytes]) -> Result<(), Stopped> {
+        self.bytes = words.iter().map(Bytes::len).fold(self.bytes, usize::saturating_add);
+        let limit = self.limits.bytes_max;
+        if self.bytes > limit { Err(too_much(self.bytes, limit)) } else { Ok(()) }
+    }
+
+    /// With whose end goes what a command writes.
+    fn binding_of(&self, command: &Command) -> Binding {
+        if self.binding != Binding::None || self.bindings.is_empty() {
+            return self.binding;
+        }
+        let patterns = self.bindings.iter().map(|(pattern, binding)| (&**pattern, *binding));
+        made::matching(command, patterns).unwrap_or_default()
+    }
+
+    /// Executes what is no command on the keyspace, as far as scripts may.
+    fn call_door(&mut self, spec: &Spec, words: &[Bytes]) -> Reply {
+        match (spec.name, words) {
+            ("ping", [_]) => Reply::Text("PONG".to_owned()),
+            ("ping" | "echo", [_, text]) => Reply::Bulk(text.clone()),
+            ("select", [_, number]) => self.select(number),
+            ("time", _) => {
+                let clocks = self.keyspace.clocks();
+                let millis = clocks.instant(Deadline::Steady(self.keyspace.now)).as_millis();
+                let text = |number: u64| Reply::Bulk(number.to_string().into());
+                Reply::Array(vec![text(millis / 1_000), text(millis % 1_000 * 1_000)])
+            }
+            _ => refused("ERR This Redis command is not allowed from script"),
+        }
+    }
+
+    fn select(&mut self, number: &Bytes) -> Reply {
+        let number = crate::command::arguments::parse_integer(number);
+        match number.map(u8::try_from) {
+            None => Error::NotInteger.into(),
+            Some(Ok(database)) if database < DATABASES => {
+                self.database = database;
+                Reply::Ok
+            }
+            Some(_) => Error::DatabaseOutOfRange.into(),
+        }
+    }
+}
+
+fn refused(text: &'static str) -> Reply {
+    Error::text(text).into()
+}

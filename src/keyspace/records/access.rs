@@ -1,0 +1,331 @@
+//! How a command reaches the keys of its database: hides what is due, keeps deadlines and revisions right.
+//!
+//! Owns the rules that every type shares: a due key is absent, a collection that becomes empty goes, a change moves the
+//! revision that `WATCH` compares. Invariant: no other file of this room touches `Keyspace::databases` to change a key.
+
+use std::cell::{Cell, RefCell};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::value::{Collection, Record, Value};
+use crate::command::Error;
+use crate::ids::SessionId;
+use crate::keyspace::expiry::deadline::{Clocks, Deadline};
+use crate::keyspace::{Keyspace, Owner, What};
+use crate::time::Timestamp;
+
+/// Reads the keys of one database.
+#[derive(Clone, Copy)]
+pub(crate) struct Reader<'a> {
+    pub(crate) keyspace: &'a Keyspace,
+    pub(crate) database: u8,
+    /// The leader's clock when the read was confirmed, at least the replicated one.
+    pub(crate) at: Timestamp,
+    /// Where it is noted what the read comes across; nowhere while an entry is applied.
+    pub(crate) notes: Option<&'a Notes>,
+}
+
+/// What a read comes across, beside its reply.
+#[derive(Debug, Default)]
+pub(crate) struct Notes {
+    /// Keys that were looked for and were not there, if that is wanted.
+    pub(crate) misses: Option<RefCell<Vec<Bytes>>>,
+    /// Whether a key was hidden whose time has passed, but not yet by the replicated clock.
+    pub(crate) is_overdue: Cell<bool>,
+    /// Makes what this read draws differ from other reads of the same state.
+    pub(crate) rng_seed: u64,
+}
+
+impl<'a> Reader<'a> {
+    /// The record of a key that is alive.
+    pub(crate) fn record(&self, key: &[u8]) -> Option<&'a Record> {
+        let record = self.peek(key);
+        if record.is_none()
+            && let Some(misses) = self.notes.and_then(|notes| notes.misses.as_ref())
+        {
+            misses.borrow_mut().push(Bytes::copy_from_slice(key));
+        }
+        record
+    }
+
+    /// The same, for commands that look behind a key and do not count as reads of it.
+    pub(crate) fn peek(&self, key: &[u8]) -> Option<&'a Record> {
+        let record = self.keyspace.databases.get(usize::from(self.database))?.get(key)?;
+        self.sees(record).then_some(record)
+    }
+
+    /// What the clocks say to this read.
+    pub(crate) const fn clocks(&self) -> Clocks {
+        Clocks { steady: self.at, ..self.keyspace.clocks() }
+    }
+
+    /// Tells whether a record is alive for this read. A key is gone when the log says so: that this read hides one earlier is
+    /// noted, so that the reply is not given before.
+    pub(crate) fn sees(&self, record: &Record) -> bool {
+        let is_live = record.is_live(self.clocks());
+        if !is_live && self.keyspace.is_live(record) {
+            self.note_overdue();
+        }
+        is_live
+    }
+
+    /// Notes that something was hidden that the log has not yet declared gone.
+    pub(crate) fn note_overdue(&self) {
+        if let Some(notes) = self.notes {
+            notes.is_overdue.set(true);
+        }
+    }
+
+    /// The collection behind a key, if there is one.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`] when the key holds another type.
+    pub(crate) fn collection<C: Collection + 'a>(
+        &self,
+        key: &[u8],
+    ) -> Result<Option<&'a C>, Error> {
+        Ok(self.shared(key)?.map(|collection| &**collection))
+    }
+
+    /// The same, to be read when the state's lock is given back. Until it is dropped, writes copy what they change of it.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`] when the key holds another type.
+    pub(crate) fn shared<C: Collection + 'a>(
+        &self,
+        key: &[u8],
+    ) -> Result<Option<&'a Arc<C>>, Error> {
+        match self.record(key) {
+            None => Ok(None),
+            Some(record) => C::shared(&record.value).map(Some).ok_or(Error::WrongType),
+        }
+    }
+}
+
+/// Whether to make a key that does not exist.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Missing {
+    Create,
+    Leave,
+}
+
+/// Whether an edit changed anything; only a change moves the revision of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Change {
+    Changed,
+    Unchanged,
+}
+
+impl Change {
+    pub(crate) const fn when(changed: bool) -> Self {
+        if changed { Self::Changed } else { Self::Unchanged }
+    }
+}
+
+/// Changes the keys of one database, within the application of one log entry.
+pub(crate) struct Writer<'a> {
+    pub(crate) keyspace: &'a mut Keyspace,
+    pub(crate) database: u8,
+    /// The session that submitted the operation.
+    pub(crate) session: Option<SessionId>,
+    /// With whose end goes what the operation writes; none if it stays.
+    pub(crate) owner: Option<Owner>,
+    /// The session for which a blocking command may wait; none inside a transaction.
+    pub(crate) waiter: Option<SessionId>,
+}
+
+impl Writer<'_> {
+    /// Reads as the state stands in the middle of this entry.
+    pub(crate) fn reader(&self) -> Reader<'_> {
+        let Self { ref keyspace, database, .. } = *self;
+        Reader { keyspace, database, at: keyspace.now, notes: None }
+    }
+
+    /// The same, in another database.
+    pub(crate) fn in_database(&mut self, database: u8) -> Writer<'_> {
+        let Self { session, owner, waiter, .. } = *self;
+        Writer { keyspace: self.keyspace, database, session, owner, waiter }
+    }
+
+    /// What the clocks say to this entry.
+    pub(crate) const fn clocks(&self) -> Clocks {
+        self.keyspace.clocks()
+    }
+
+    /// Notes what happened to a key of this database.
+    #[inline]
+    pub(crate) fn note(&mut self, key: &Bytes, what: What) {
+        self.keyspace.notifications.note(self.database, key, what);
+    }
+
+    /// Puts a value behind a key, whatever stood there, with the given deadline; it is bound to nobody. A deadline that
+    /// has passed leaves the key absent.
+    pub(crate) fn put(&mut self, key: &Bytes, value: Value, deadline: Option<Deadline>) {
+        if deadline.is_some_and(|deadline| self.clocks().has_passed(deadline)) {
+            self.delete_quietly(key);
+            return;
+        }
+        self.keyspace.bound.detach(self.database, key);
+        self.place(key, value, deadline);
+    }
+
+    /// The same for a deadline that has not passed, and who owns the value stays.
+    pub(crate) fn place(&mut self, key: &Bytes, value: Value, deadline: Option<Deadline>) {
+        let can_be_waited_for = matches!(value, Value::List(_) | Value::Sorted(_));
+        let is_stream = matches!(value, Value::Stream(_));
+        let record = Record::new(value, deadline, self.keyspace.revision);
+        let Some(database) = self.keyspace.databases.get_mut(usize::from(self.database)) else {
+            return;
+        };
+        let old = database.insert(key, record);
+        if old.as_ref().is_some_and(|old| !self.keyspace.is_live(old)) {
+            self.note(key, What::Expired);
+            self.note(key, What::New);
+        } else if old.is_none() {
+            self.note(key, What::New);
+        }
+        self.keyspace.removed.record(old);
+        if can_be_waited_for {
+            self.keyspace.waits.mark_ready(self.database, key);
+        } else {
+            self.keyspace.waits.mark_gone(self.database, key);
+        }
+        if is_stream {
+            self.keyspace.grown.note(self.database, key);
+        }
+    }
+
+    /// Takes a key away; gives its record if it was alive.
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Record> {
+        let record = self.keyspace.take(self.database, key)?;
+        if self.keyspace.is_live(&record) {
+            return Some(record);
+        }
+        self.keyspace.removed.value(record.value);
+        None
+    }
+
+    /// Removes a key on demand. Tells whether it was alive.
+    pub(crate) fn delete(&mut self, key: &Bytes) -> bool {
+        let was_there = self.delete_quietly(key);
+        if was_there {
+            self.note(key, What::Delete);
+        }
+        was_there
+    }
+
+    fn delete_quietly(&mut self, key: &[u8]) -> bool {
+        let record = self.remove(key);
+        let was_there = record.is_some();
+        self.keyspace.removed.record(record);
+        was_there
+    }
+
+    /// Gives a live key another deadline, or none. One that has passed removes the key. Tells whether the key was there.
+    pub(crate) fn set_deadline(&mut self, key: &Bytes, deadline: Option<Deadline>) -> bool {
+        let Some(record) = self.reader().record(key) else {
+            return false;
+        };
+        if deadline.is_some_and(|deadline| self.clocks().has_passed(deadline)) {
+            return self.delete(key);
+        }
+        match (record.deadline(), deadline) {
+            (_, Some(_)) => self.note(key, What::Expire),
+            (Some(_), None) => self.note(key, What::Persist),
+            (None, None) => {}
+        }
+        let revision = self.keyspace.revision;
+        let Some(database) = self.keyspace.databases.get_mut(usize::from(self.database)) else {
+            return false;
+        };
+        if let Some(slot) = database.get_mut(key) {
+            *slot.revision = revision;
+        }
+        database.set_deadline(key, deadline)
+    }
+
+    /// Edits the value of a live key in place, its deadline kept. `edit` sees the value itself, of whatever type; it is
+    /// not called, and `None` is given, when there is no such key.
+    ///
+    /// # Errors
+    /// What `edit` gives.
+    pub(crate) fn edit_value<R>(
+        &mut self,
+        key: &[u8],
+        edit: impl FnOnce(&mut Value) -> Result<(R, Change), Error>,
+    ) -> Result<Option<R>, Error> {
+        let (clocks, revision) = (self.clocks(), self.keyspace.revision);
+        let Some(database) = self.keyspace.databases.get_mut(usize::from(self.database)) else {
+            return Ok(None);
+        };
+        let slot = database.get_mut(key).filter(|slot| {
+            !slot.deadline.is_some_and(|due| clocks.has_passed(due)) && !slot.value.is_gone(clocks)
+        });
+        let Some(slot) = slot else { return Ok(None) };
+        let (before, size_before) = (slot.value.first_due(), slot.value.footprint());
+        let edited = edit(slot.value);
+        let size_after = slot.value.footprint();
+        if matches!(edited, Ok((_, Change::Changed))) {
+            *slot.revision = revision;
+            let after = slot.value.first_due();
+            database.set_first_due(key, before, after);
+        }
+        // Also without a change that `WATCH` sees: the groups of a stream grow that way.
+        database.footprint.change(key, size_before, size_after);
+        edited.map(|(result, _)| Some(result))
+    }
+
+    /// Edits the collection behind a key: makes it if it is missing and that is wanted, removes it if it ends up empty.
+    /// Gives `None` when it is missing and was not to be made. A change is noted as `what`, and the end of the key too;
+    /// without it, the caller notes both.
+    ///
+    /// # Errors
+    /// [`Error::WrongType`] when the key holds another type, and what `edit` gives; then nothing is changed, provided
+    /// `edit` changed nothing.
+    pub(crate) fn edit<C: Collection, R>(
+        &mut self,
+        key: &Bytes,
+        missing: Missing,
+        what: Option<What>,
+        edit: impl FnOnce(&mut C) -> Result<(R, Change), Error>,
+    ) -> Result<Option<R>, Error> {
+        let (mut emptied, mut changed) = (false, Change::Unchanged);
+        let mut edit = Some(edit);
+        let result = self.edit_value(key, |value| {
+            let collection = C::of_mut(value).ok_or(Error::WrongType)?;
+            let edit = edit.take().expect("it is taken nowhere else before");
+            let outcome = edit(collection)?;
+            (emptied, changed) = (collection.is_empty(), outcome.1);
+            Ok(outcome)
+        })?;
+        if let Some(what) = what.filter(|_| changed == Change::Changed) {
+            self.note(key, what);
+        }
+        if emptied {
+            self.remove(key);
+            if what.is_some() {
+                self.note(key, What::Delete);
+            }
+        }
+        if let (None, Missing::Create, Some(edit)) = (&result, missing, edit) {
+            let mut collection = C::default();
+            let (result, _) = edit(&mut collection)?;
+            if !collection.is_empty() {
+                self.put(key, collection.into_value(), None);
+                what.into_iter().for_each(|what| self.note(key, what));
+            }
+            return Ok(Some(result));
+        }
+        Ok(result)
+    }
+
+    /// Refuses a value of `size` bytes if that is more than a value may have.
+    ///
+    /// # Errors
+    /// [`Error::TooLong`], with both numbers.
+    pub(crate) fn check_size(&self, size: u64) -> Result<(), Error> {
+        let limit = self.keyspace.limits.value_max;
+        if size > limit { Err(Error::TooLong { size, limit }) } else { Ok(()) }
+    }
+}

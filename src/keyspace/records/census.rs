@@ -1,0 +1,28 @@
+//! How many keys of each type there are.
+//!
+//! Owns the count, which `shards.rs` keeps with each key that comes and goes. Knows no types but by their names. Invariant: the
+//! counts of a database add up to its keys, those included that are due and not yet removed.
+
+/// The counts of one database, in the order in which its types first came.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Census(Vec<(&'static str, usize)>);
+
+impl Census {
+    pub(crate) fn add(&mut self, kind: &'static str) {
+        match self.0.iter_mut().find(|(name, _)| *name == kind) {
+            Some((_, count)) => *count += 1,
+            None => self.0.push((kind, 1)),
+        }
+    }
+
+    pub(crate) fn remove(&mut self, kind: &'static str) {
+        if let Some((_, count)) = self.0.iter_mut().find(|(name, _)| *name == kind) {
+            *count = count.saturating_sub(1);
+        }
+    }
+
+    /// The types that there are, with their counts.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&'static str, usize)> {
+        self.0.iter().copied().filter(|(_, count)| *count > 0)
+    }
+}

@@ -1,0 +1,116 @@
+//! What commands have removed and what takes long to free.
+//!
+//! Owns large values between their removal and the moment when their memory is given back, so that whoever applies entries can
+//! do that on another thread. Is no part of the state. Invariant: it holds what one entry removed, and no more.
+
+use std::sync::Arc;
+
+use super::shards::Database;
+use super::value::{Record, Value};
+use crate::command::Reply;
+use crate::keyspace::Keyspace;
+use crate::keyspace::waits::unconfirmed::Held;
+
+/// A value with fewer elements is freed at once.
+const LARGE: usize = 64;
+
+/// How many elements may be freed where an entry is applied: some 100 µs.
+const AT_ONCE_MAX: usize = 1024;
+
+/// How many bytes of a string count as one piece of memory.
+pub(crate) const PAGE: usize = 4096;
+
+/// Large values that one entry removed. To drop it takes as long as freeing them.
+#[derive(Debug, Default)]
+pub struct Removed {
+    parts: Vec<Part>,
+    elements: usize,
+}
+
+/// Only held to be dropped.
+#[derive(Debug)]
+#[expect(dead_code, reason = "what is in it is never looked at")]
+enum Part {
+    Value(Value),
+    Database(Database),
+    Replies(Arc<[Reply]>),
+    Held(Held),
+}
+
+impl Removed {
+    /// Whether it takes so long to drop it that this should happen on another thread.
+    #[must_use]
+    pub const fn is_large(&self) -> bool {
+        self.elements > AT_ONCE_MAX
+    }
+
+    /// Takes a value to be freed later, or frees it.
+    pub(in crate::keyspace) fn value(&mut self, value: Value) {
+        self.put(elements(&value), Part::Value(value));
+    }
+
+    /// The same for what stood behind a key.
+    pub(in crate::keyspace) fn record(&mut self, record: Option<Record>) {
+        if let Some(record) = record {
+            self.value(record.value);
+        }
+    }
+
+    /// The same for all keys of a database.
+    pub(in crate::keyspace) fn database(&mut self, database: Database) {
+        let some = database.iter().take(AT_ONCE_MAX).map(|(_, record)| 1 + elements(&record.value));
+        let elements = some.fold(database.len(), usize::saturating_add);
+        self.put(elements, Part::Database(database));
+    }
+
+    /// The same for replies that are kept no longer.
+    pub(in crate::keyspace) fn replies(&mut self, replies: Arc<[Reply]>) {
+        let elements = replies.iter().map(elements_of).fold(0, usize::saturating_add);
+        self.put(elements, Part::Replies(replies));
+    }
+
+    /// The same for what was held for a client.
+    pub(in crate::keyspace) fn held(&mut self, held: Held) {
+        self.put(held.len(), Part::Held(held));
+    }
+
+    fn put(&mut self, elements: usize, part: Part) {
+        if elements >= LARGE {
+            self.elements = self.elements.saturating_add(elements);
+            self.parts.push(part);
+        }
+    }
+}
+
+/// How many pieces of memory a value has, about.
+pub(crate) fn elements(value: &Value) -> usize {
+    match value {
+        // Its memory goes back to the system page by page.
+        Value::String(text) => text.len() / PAGE,
+        Value::Set(set) => set.len(),
+        Value::Hash(hash) => hash.len(),
+        Value::List(list) => list.len(),
+        Value::Sorted(set) => set.len(),
+        Value::Stream(stream) => stream.pieces(),
+    }
+}
+
+/// The same for a reply.
+pub(crate) fn elements_of(reply: &Reply) -> usize {
+    let (Reply::Array(items)
+    | Reply::Set(items)
+    | Reply::Map(items)
+    | Reply::Pairs(items)
+    | Reply::Keyed(items)) = reply
+    else {
+        return 0;
+    };
+    items.iter().take(LARGE).map(elements_of).fold(items.len(), usize::saturating_add)
+}
+
+impl Keyspace {
+    /// Takes the large values that the last entry removed. What is not taken is freed when the next one is applied.
+    pub fn take_removed(&mut self) -> Removed {
+        std::mem::take(&mut self.removed)
+    }
+}

@@ -1,0 +1,291 @@
+//! One of the sixteen databases: keys to records, and when they are due.
+//!
+//! Owns where a record lies: in one of 1,024 shards by a fixed hash of its key, so that a snapshot shares every shard
+//! that is not written meanwhile, and `SCAN` has a cursor that survives growth. Knows nothing of clocks or types.
+//! Invariants: `len` is the sum of the shards' lengths; `deadlines` has exactly the records with one, and `due_fields` the hashes with fields that have one; the order of
+//! iteration depends on the history of commands alone; a key that is overwritten keeps its place.
+
+use std::collections::BTreeSet;
+use std::collections::btree_set::Range;
+use std::sync::Arc;
+
+use super::census::Census;
+use super::value::{Record, Value};
+use crate::keyspace::Size;
+use crate::keyspace::collections::table::Table;
+use crate::keyspace::collections::text::Text;
+use crate::keyspace::cost::footprint::Footprint;
+use crate::keyspace::expiry::deadline::{Clocks, Deadline};
+use crate::keyspace::hashes::fields::FirstDue;
+use crate::time::Timestamp;
+
+/// How many shards a database in use has.
+pub(crate) const SHARDS: usize = 1024;
+
+/// Some of a database's keys with their records. It copies what is written behind a snapshot, not all.
+pub(crate) type Shard = Table<Record, Text>;
+
+/// What is due, the earliest of each kind of deadlines first.
+pub(crate) type Deadlines = BTreeSet<(Deadline, Text)>;
+
+/// Keys with their records.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Database {
+    /// Empty until the first key is set, then [`SHARDS`] long.
+    pub(crate) shards: Vec<Arc<Shard>>,
+    len: usize,
+    pub(crate) census: Census,
+    /// The size of all records. Whoever edits a value in place notes the change here.
+    pub(crate) footprint: Footprint,
+    /// Every key that has a deadline. Shared with a fork until one of them changes it.
+    pub(crate) deadlines: Arc<Deadlines>,
+    /// Every hash whose fields expire, with the earliest of their deadlines of each kind.
+    pub(crate) due_fields: Arc<Deadlines>,
+    /// The keyspace's revision when all keys changed at once (`SWAPDB`); counts for each of them.
+    pub(crate) swapped: u64,
+}
+
+/// What may be edited in place of a record.
+#[derive(Debug)]
+pub(crate) struct Slot<'a> {
+    pub(crate) value: &'a mut Value,
+    pub(crate) revision: &'a mut u64,
+    pub(crate) deadline: Option<Deadline>,
+}
+
+impl Database {
+    /// How many keys there are, those included that are due but not yet removed.
+    pub(crate) const fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn get(&self, key: &[u8]) -> Option<&Record> {
+        self.shards.get(shard_of(key))?.get(key)
+    }
+
+    pub(crate) fn get_mut(&mut self, key: &[u8]) -> Option<Slot<'_>> {
+        let record = self.record_mut(key)?;
+        let deadline = record.deadline();
+        let Record { value, revision, .. } = record;
+        Some(Slot { value, revision, deadline })
+    }
+
+    /// Puts a record behind `key` and gives the one that stood there.
+    pub(crate) fn insert(&mut self, key: &[u8], record: Record) -> Option<Record> {
+        if self.shards.is_empty() {
+            self.shards.resize_with(SHARDS, Arc::default);
+        }
+        let shard = Arc::make_mut(self.shards.get_mut(shard_of(key))?);
+        let (deadline, fields) = (record.deadline(), record.value.first_due());
+        self.census.add(record.value.type_name());
+        let size = record.footprint(key);
+        let old = shard.insert(key.into(), record);
+        self.footprint.change(key, old.as_ref().map_or(0, |old| old.footprint(key)), size);
+        if let Some(old) = &old {
+            self.census.remove(old.value.type_name());
+        } else {
+            self.len += 1;
+        }
+        let before = old.as_ref().map_or([None; 2], |old| old.value.first_due());
+        self.set_first_due(key, before, fields);
+        let before = old.as_ref().and_then(Record::deadline);
+        replace(&mut self.deadlines, key, [before], [deadline]);
+        old
+    }
+
+    pub(crate) fn remove(&mut self, key: &[u8]) -> Option<Record> {
+        let record = self.writable(key)?.swap_remove(key)?;
+        self.len -= 1;
+        self.footprint.change(key, record.footprint(key), 0);
+        self.census.remove(record.value.type_name());
+        replace(&mut self.deadlines, key, [record.deadline()], [None]);
+        self.set_first_due(key, record.value.first_due(), [None; 2]);
+        Some(record)
+    }
+
+    /// Takes note that the earliest deadlines of the fields of a hash are others than before.
+    pub(crate) fn set_first_due(&mut self, key: &[u8], before: FirstDue, after: FirstDue) {
+        replace(&mut self.due_fields, key, before, after);
+    }
+
+    /// Gives a key another deadline, or none. Tells whether the key was there.
+    pub(crate) fn set_deadline(&mut self, key: &[u8], deadline: Option<Deadline>) -> bool {
+        let Some(record) = self.record_mut(key) else {
+            return false;
+        };
+        let (before, size_before) = (record.deadline(), record.footprint(key));
+        record.set_deadline(deadline);
+        let (after, size_after) = (record.deadline(), record.footprint(key));
+        self.footprint.change(key, size_before, size_after);
+        replace(&mut self.deadlines, key, [before], [after]);
+        true
+    }
+
+    /// Tells whether a key or a field has a deadline.
+    pub(crate) fn has_deadlines(&self) -> bool {
+        !self.deadlines.is_empty() || !self.due_fields.is_empty()
+    }
+
+    /// The key that is due first of each kind of deadlines, and when.
+    pub(crate) fn first_due(&self) -> impl Iterator<Item = &(Deadline, Text)> {
+        let [mut steady, mut unix] = by_kind(&self.deadlines);
+        steady.next().into_iter().chain(unix.next())
+    }
+
+    /// The same for hashes whose fields are due.
+    pub(crate) fn first_due_fields(&self) -> impl Iterator<Item = &(Deadline, Text)> {
+        let [mut steady, mut unix] = by_kind(&self.due_fields);
+        steady.next().into_iter().chain(unix.next())
+    }
+
+    /// How many keys are due.
+    pub(crate) fn due(&self, clocks: Clocks) -> usize {
+        passed(&self.deadlines, clocks).count()
+    }
+
+    /// How many hashes are not due, but all their fields are.
+    fn gone(&self, clocks: Clocks) -> usize {
+        let is_gone = |key: &&Text| {
+            let record = self.get(key);
+            record.is_some_and(|record| {
+                record.value.is_gone(clocks)
+                    && !record.deadline().is_some_and(|deadline| clocks.has_passed(deadline))
+            })
+        };
+        let keys: BTreeSet<_> = passed(&self.due_fields, clocks).filter(is_gone).collect();
+        keys.len()
+    }
+
+    /// Tells whether a key is due by one time that is not by an earlier one.
+    pub(crate) fn is_overdue(&self, earlier: Clocks, later: Clocks) -> bool {
+        let (steady, unix) = earlier.first_to_pass();
+        let firsts = [&self.deadlines, &self.due_fields].into_iter().flat_map(|set| {
+            let next = |from| set.range((from, Text::default())..).next();
+            [next(steady), next(unix)].into_iter().flatten()
+        });
+        firsts.filter(|(at, _)| !earlier.has_passed(*at)).any(|(at, _)| later.has_passed(*at))
+    }
+
+    /// How many keys are not due.
+    pub(crate) fn size(&self, clocks: Clocks) -> Size {
+        let due = self.due(clocks);
+        let (keys, expiring) = (self.len, self.deadlines.len());
+        let keys = keys.saturating_sub(due).saturating_sub(self.gone(clocks));
+        Size { keys, expiring: expiring.saturating_sub(due) }
+    }
+
+    /// All keys, shard by shard.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&Text, &Record)> {
+        self.shards.iter().flat_map(|shard| shard.iter())
+    }
+
+    /// The shards, for `SCAN` (which walks each from the back: a removal moves the last key to the front, so that a
+    /// backward walk never misses one) and for snapshots.
+    pub(crate) fn shards(&self) -> &[Arc<Shard>] {
+        &self.shards
+    }
+
+    /// Shares the shards alone.
+    pub(crate) fn without_deadlines(&self) -> Self {
+        Self { shards: self.shards.clone(), ..Self::default() }
+    }
+
+    fn record_mut(&mut self, key: &[u8]) -> Option<&mut Record> {
+        let shard = self.writable(key)?;
+        let place = shard.place_of(key)?;
+        shard.value_mut(place)
+    }
+
+    /// The shard of a key, to be written. One that is shared with a snapshot is copied only if the key is in it.
+    fn writable(&mut self, key: &[u8]) -> Option<&mut Shard> {
+        let shard = self.shards.get_mut(shard_of(key))?;
+        if Arc::get_mut(shard).is_none() && !shard.contains_key(key) {
+            return None;
+        }
+        Some(Arc::make_mut(shard))
+    }
+}
+
+/// Lets a key stand under other deadlines than before.
+fn replace<const N: usize>(
+    deadlines: &mut Arc<Deadlines>,
+    key: &[u8],
+    before: [Option<Deadline>; N],
+    after: [Option<Deadline>; N],
+) {
+    if before == after {
+        return;
+    }
+    let deadlines = Arc::make_mut(deadlines);
+    for deadline in before.into_iter().flatten() {
+        deadlines.remove(&(deadline, key.into()));
+    }
+    deadlines.extend(after.into_iter().flatten().map(|deadline| (deadline, key.into())));
+}
+
+/// The steady deadlines and those by Unix time, each in their order.
+fn by_kind(deadlines: &Deadlines) -> [Range<'_, (Deadline, Text)>; 2] {
+    let first_unix = (Deadline::Unix(Timestamp::ZERO), Text::default());
+    [deadlines.range(..&first_unix), deadlines.range(&first_unix..)]
+}
+
+/// The keys whose deadlines have passed.
+fn passed(deadlines: &Deadlines, clocks: Clocks) -> impl Iterator<Item = &Text> {
+    let is_due = move |(deadline, _): &&(Deadline, Text)| clocks.has_passed(*deadline);
+    let due = by_kind(deadlines).into_iter().flat_map(move |kind| kind.take_while(is_due));
+    due.map(|(_, key)| key)
+}
+
+/// The shard of a key: FNV-1a, folded. Fixed for ever, because it orders `SCAN`, `KEYS` and snapshots.
+pub(crate) fn shard_of(key: &[u8]) -> usize {
+    let hash = hash_of(key);
+    usize::try_from((hash ^ (hash >> 32)) & 0x3ff).unwrap_or(0)
+}
+
+/// FNV-1a over `bytes`, 64 bits wide.
+pub(crate) fn hash_of(bytes: &[u8]) -> u64 {
+    hash_on(0xcbf2_9ce4_8422_2325, bytes)
+}
+
+/// Goes on with a hash of [`hash_of`] over more bytes.
+pub(crate) fn hash_on(hash: u64, bytes: &[u8]) -> u64 {
+    bytes
+        .iter()
+        .fold(hash, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0000_0100_0000_01b3))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn record(revision: u64) -> Record {
+        Record::new(Value::String(Text::from(&[b'x'; 100][..])), None, revision)
+    }
+
+    /// Of a million keys, each byte here is a megabyte.
+    #[test]
+    fn a_key_and_its_record_take_64_bytes() {
+        assert_eq!((size_of::<Text>(), size_of::<Value>()), (24, 24));
+        assert_eq!(size_of::<(Text, Record)>(), 64);
+    }
+
+    #[test]
+    fn a_write_behind_a_snapshot_copies_a_part_of_a_large_shard() {
+        let names = (0_u32..).map(|number| number.to_string());
+        let keys: Vec<_> = names.filter(|key| shard_of(key.as_bytes()) == 7).take(1_500).collect();
+        let mut database = Database::default();
+        for key in &keys {
+            database.insert(key.as_bytes(), record(1));
+        }
+        let snapshot = database.clone();
+        let last = keys.last().unwrap().as_bytes();
+        *database.get_mut(last).unwrap().revision = 2;
+        assert_eq!(snapshot.get(last), Some(&record(1)));
+        assert_eq!(database.get(last), Some(&record(2)));
+
+        let same =
+            keys.iter().map(|key| [&snapshot, &database].map(|home| home.get(key.as_bytes())));
+        let same = same.filter(|[old, new]| std::ptr::eq(old.unwrap(), new.unwrap())).count();
+        assert!(same >= 1_000, "of {} records {same} are shared", keys.len());
+    }
+}

@@ -1,0 +1,4 @@
+//! Commands on one set and on several sets.
+
+pub(super) mod set;
+pub(super) mod set_algebra;

@@ -1,0 +1,129 @@
+//! What commands over several sets do: intersection, union, difference.
+//!
+//! Owns the combining; what the commands are stands in `command/set_algebra.rs`. Invariant: every key's type is looked
+//! at before anything is answered.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::set_algebra::{AlgebraCommand, Combination};
+use crate::command::{Error, Reply};
+use crate::keyspace::What;
+use crate::keyspace::answer::Gathering;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::value::Set;
+
+/// The sets behind the keys of a command; `None` where there is none.
+type Sets = Vec<Option<Arc<Set>>>;
+
+impl Reader<'_> {
+    pub(crate) fn set_algebra(&self, command: &AlgebraCommand) -> Result<Reply, Error> {
+        let gathering = self.gather_algebra(command);
+        Ok(gathering.expect("a write does not reach the reader")?.reply())
+    }
+
+    /// The answer to a command that stores nothing.
+    pub(crate) fn gather_algebra(
+        &self,
+        command: &AlgebraCommand,
+    ) -> Option<Result<Gathering, Error>> {
+        Some(match command {
+            AlgebraCommand::Combine { how: Combination::Intersection, keys } => {
+                self.intersection(keys, Reply::Set, usize::MAX)
+            }
+            AlgebraCommand::Combine { how, keys } => self.combination(*how, keys),
+            AlgebraCommand::CountIntersection { keys, limit } => {
+                let limit = limit.and_then(|limit| usize::try_from(limit).ok());
+                let count = |members: Vec<Reply>| Reply::count(members.len());
+                self.intersection(keys, count, limit.unwrap_or(usize::MAX))
+            }
+            AlgebraCommand::Store { .. } => return None,
+        })
+    }
+
+    /// The sets behind keys.
+    fn sets(&self, keys: &[Bytes]) -> Result<Sets, Error> {
+        keys.iter().map(|key| Ok(self.shared(key)?.cloned())).collect()
+    }
+
+    fn intersection(
+        &self,
+        keys: &[Bytes],
+        finish: fn(Vec<Reply>) -> Reply,
+        limit: usize,
+    ) -> Result<Gathering, Error> {
+        let mut left = limit;
+        let members = looked_at(Combination::Intersection, self.sets(keys)?);
+        let members = members.map_while(move |member| {
+            let is_enough = left == 0;
+            left = left.saturating_sub(usize::from(member.is_some()));
+            (!is_enough).then(|| member.map(Reply::Bulk))
+        });
+        Ok(Gathering::new(finish, members).weighing(keys.len()))
+    }
+
+    fn combination(&self, how: Combination, keys: &[Bytes]) -> Result<Gathering, Error> {
+        let mut members = looked_at(how, self.sets(keys)?);
+        let (mut result, mut shown) = (Set::default(), 0..);
+        // Only the whole set knows its order.
+        let members = std::iter::from_fn(move || match members.next() {
+            Some(member) => {
+                if let Some(member) = member {
+                    result.insert(&member);
+                }
+                Some(None)
+            }
+            None => result.at(shown.next()?).map(|member| Some(Reply::Bulk(member))),
+        });
+        let weight = if how == Combination::Union { 1 } else { keys.len() };
+        Ok(Gathering::new(Reply::Set, members).weighing(weight))
+    }
+}
+
+impl Writer<'_> {
+    pub(crate) fn set_algebra(&mut self, command: &AlgebraCommand) -> Result<Reply, Error> {
+        let AlgebraCommand::Store { how, destination, keys } = command else {
+            return self.reader().set_algebra(command);
+        };
+        let mut combined = Set::default();
+        for member in looked_at(*how, self.reader().sets(keys)?).flatten() {
+            combined.insert(&member);
+        }
+        let what = match how {
+            Combination::Intersection => What::StoreIntersection,
+            Combination::Union => What::StoreUnion,
+            Combination::Difference => What::StoreDifference,
+        };
+        Ok(self.set_store(destination, combined, what))
+    }
+}
+
+/// All members that a combination looks at, as `None` if they do not belong to it. Those of an intersection come in the order of
+/// the smallest set, and those of a union may come again.
+fn looked_at(how: Combination, sets: Sets) -> Box<dyn Iterator<Item = Option<Bytes>> + Send> {
+    match how {
+        Combination::Union => Box::new(sets.into_iter().flatten().flat_map(members).map(Some)),
+        Combination::Intersection => {
+            let sets: Option<Vec<_>> = sets.into_iter().collect();
+            let mut sets = sets.unwrap_or_default();
+            sets.sort_by_key(|set| set.len());
+            let mut sets = sets.into_iter();
+            let smallest = sets.next().unwrap_or_default();
+            let in_all =
+                move |member: &Bytes| sets.as_slice().iter().all(|set| set.contains(member));
+            Box::new(members(smallest).map(move |member| Some(member).filter(&in_all)))
+        }
+        Combination::Difference => {
+            let mut sets = sets.into_iter();
+            let first = sets.next().flatten().unwrap_or_default();
+            let others: Vec<_> = sets.flatten().collect();
+            let in_none = move |member: &Bytes| !others.iter().any(|set| set.contains(member));
+            Box::new(members(first).map(move |member| Some(member).filter(&in_none)))
+        }
+    }
+}
+
+fn members(set: Arc<Set>) -> impl Iterator<Item = Bytes> + Send {
+    (0..set.len()).map_while(move |place| set.at(place))
+}

@@ -1,0 +1,486 @@
+//! The whole keyspace as bytes: taking a snapshot and writing it down.
+//!
+//! Owns the snapshot's format: a sequence of chunks, each a list of items, so that neither side ever holds a second copy
+//! of everything. How a keyspace is made of it stands in `restore.rs`. Invariant: equal states give equal chunks, whatever
+//! node made them, and everything that a later reply can depend on is in them.
+//!
+//! ```text
+//! chunk    codec version, items (a list, bincode)              about 1 MiB at most, unless one item is larger
+//! items    Start Shared? UnixTime?
+//!          Database (Until? (String | Collection Element*))* Stake*   sixteen times, by shards
+//!          where an Element is Integer, Member, Field, Expiring or Scored,
+//!          or those of a stream are History Block* (Group (Consumer Pending*)*)*
+//!          Part Deletions Piece*   Part Waits Piece*   Confirms*
+//!          (Until? (Unconfirmed Member+ | UnconfirmedSorted HeldMember+))*
+//!          Script* LoadedScript* Messages? (Epochs Claim*)? Bridge?
+//!          (Session (Batch Reply*)* Served*)*
+//! last     End with the number of chunks and items before it and the digest of those chunks
+//! ```
+//!
+//! The number of the format is the feature level of the state. Format 2 lacks `Shared`, `LoadedScript`, `Messages`, `Epochs` and `Claim`.
+//! Format 1 ends with `Served`, and all its deadlines are of the replicated clock; it is read as level 2.
+
+pub(super) mod changes;
+pub(crate) mod merge;
+pub(super) mod restore;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::bound::stakes::{Stake, StakeHome, Stakes};
+use super::claims::{Claimed, Claims, Epochs};
+use super::collections::text::Text;
+use super::expiry::deadline::Deadline;
+use super::lua::store::ScriptStore;
+use super::records::deletions::Deletions;
+use super::records::shards::{Shard, hash_of, hash_on};
+use super::records::value::{Record, Set, Value};
+use super::session::Sessions;
+use super::streams::entries::Stream;
+use super::streams::group::{Consumer, Pending};
+use super::waits::unconfirmed::{AllUnconfirmed, Held, HeldMember, Unconfirmed};
+use super::waits::wait::Waits;
+use super::{Keyspace, MessageCount, Owner, Shared};
+use crate::codec;
+use crate::command::bridge::BridgeMark;
+use crate::command::list::End;
+use crate::command::{Level, Reply, StreamId};
+use crate::ids::{NodeId, Placement, SessionId, WaitId};
+use crate::time::{Timestamp, UnixOffset};
+
+/// A chunk is closed when it has about so many bytes.
+pub(super) const CHUNK_MAX: usize = 1024 * 1024;
+
+/// A chunk is closed when it has so many items: a reader holds them all at once.
+const ITEMS_MAX: usize = 16_384;
+
+/// What is not made of small items is cut into pieces of so many bytes.
+const PIECE_MAX: usize = 256 * 1024;
+
+/// One step in building a keyspace. The order of the variants is the format; see the golden test.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub(super) enum Item {
+    /// Begins the snapshot.
+    Start { format: u16, now: Timestamp, revision: u64 },
+    /// Begins a database.
+    Database { number: u8, swapped: u64 },
+    /// A key with a string.
+    String { key: Bytes, deadline: Option<Timestamp>, revision: u64, value: Bytes },
+    /// A key with a collection, whose elements follow.
+    Collection { key: Bytes, deadline: Option<Timestamp>, revision: u64, kind: Kind },
+    /// A member of a set of integers.
+    Integer(i64),
+    /// A member of another set or an element of a list.
+    Member(Bytes),
+    /// A field of a hash with its value.
+    Field(Bytes, Bytes),
+    /// Begins something whose encoding follows in pieces.
+    Part(Part),
+    /// Some bytes of it.
+    Piece(Bytes),
+    /// Begins a session.
+    Session { id: SessionId, node: NodeId, placement: Placement, nonce: u64, last: u64 },
+    /// Begins a batch whose replies are kept; so many follow.
+    Batch { serial: u64, count: u64 },
+    /// One of them.
+    Reply(Reply),
+    /// Ends the snapshot.
+    End { chunks: u64, items: u64, digest: u64 },
+    /// Who owns a value of the database.
+    Stake { key: Bytes, element: Option<Bytes>, stake: Stake },
+    /// A wait that was served, with what its client got, kept until the session has acknowledged a serial above `after`.
+    Served { wait: WaitId, after: u64, reply: Reply },
+    /// A wait whose client confirms what it gets.
+    Confirms(WaitId),
+    /// Begins what a client has taken off a list and not confirmed; its elements follow.
+    Unconfirmed {
+        wait: WaitId,
+        order: u64,
+        database: u8,
+        key: Bytes,
+        end: End,
+        deadline: Option<Timestamp>,
+    },
+    /// How far Unix time is ahead of the replicated clock.
+    UnixTime { offset: UnixOffset },
+    /// The deadline of the key that follows is an instant of Unix time.
+    Until,
+    /// A member of a sorted set with its score.
+    Scored(Bytes, f64),
+    /// Begins what a client has taken off a sorted set and not confirmed; its members follow.
+    UnconfirmedSorted {
+        wait: WaitId,
+        order: u64,
+        database: u8,
+        key: Bytes,
+        deadline: Option<Timestamp>,
+    },
+    /// One of them, with its score and those to whom it was bound.
+    HeldMember { member: Bytes, score: f64, holders: BTreeSet<Owner> },
+    /// A Lua script that is kept, the oldest first.
+    Script(Bytes),
+    /// A field of a hash with its value and its deadline, which is Unix time or not.
+    Expiring { field: Bytes, value: Bytes, deadline: Timestamp, is_unix: bool },
+    /// What a stream remembers of all that it ever had; its blocks and groups follow.
+    History { last: StreamId, deleted: StreamId, added: u64 },
+    /// Entries of a stream, as `streams/entry_block.rs` writes them.
+    Block { first: StreamId, added: u32, bytes: Bytes },
+    /// Begins a consumer group; its consumers follow.
+    Group { name: Bytes, last: StreamId, read: Option<u64> },
+    /// Begins a consumer; what is pending for it follows.
+    Consumer { name: Bytes, seen: Timestamp, active: Option<Timestamp> },
+    /// A pending entry.
+    Pending { id: StreamId, given: Timestamp, deliveries: u64 },
+    /// What the last step of a bridge to a Redis has left.
+    Bridge(BridgeMark),
+    /// The shared settings.
+    Shared(Box<Shared>),
+    /// A Lua script that `SCRIPT LOAD` has kept, the oldest first.
+    LoadedScript(Bytes),
+    /// How many messages the log has had, if any.
+    Messages(MessageCount),
+    /// What makes the next epoch of a claim, once there was one.
+    Epochs(Epochs),
+    /// A name that has an owner or a saved state.
+    Claim(Bytes, Box<Claimed>),
+}
+
+/// How a collection is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Kind {
+    Integers,
+    Members,
+    Hash,
+    List,
+    Sorted,
+    Stream,
+}
+
+/// What is encoded as a whole.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) enum Part {
+    Deletions,
+    Waits,
+}
+
+/// The state at one instant. Cheap to take: it shares every shard with the keyspace until that is written.
+#[derive(Debug)]
+pub struct Snapshot {
+    level: Level,
+    shared: Option<Shared>,
+    pub(super) now: Timestamp,
+    pub(super) offset: Option<UnixOffset>,
+    revision: u64,
+    pub(super) databases: Vec<(u64, Vec<Arc<Shard>>, StakeHome)>,
+    deletions: Deletions,
+    waits: Waits,
+    unconfirmed: AllUnconfirmed,
+    pub(super) scripts: ScriptStore,
+    messages: MessageCount,
+    claims: Arc<Claims>,
+    bridge: Option<BridgeMark>,
+    sessions: Sessions,
+}
+
+impl Keyspace {
+    /// Takes a snapshot. Cost: O(shards + sessions + waits), no key is copied. While it lives, the first write to each
+    /// shard and to each collection copies some of that shard's records or of that collection's elements; values are shared.
+    #[must_use]
+    pub fn snapshot(&self) -> Snapshot {
+        let homes = self.databases.iter().zip(self.bound.homes());
+        let databases =
+            homes.map(|(home, stakes)| (home.swapped, home.shards().to_vec(), stakes.clone()));
+        Snapshot {
+            level: self.level,
+            shared: self.shared,
+            now: self.now,
+            offset: self.offset,
+            revision: self.revision,
+            databases: databases.collect(),
+            deletions: self.deletions.clone(),
+            waits: self.waits.clone(),
+            unconfirmed: self.unconfirmed.clone(),
+            scripts: self.scripts.clone(),
+            messages: self.messages,
+            claims: Arc::clone(&self.claims),
+            bridge: self.bridge.clone(),
+            sessions: self.sessions.clone(),
+        }
+    }
+}
+
+impl Snapshot {
+    /// Encodes the state, chunk by chunk, each about 1 MiB at most unless one element is larger.
+    pub fn chunks(&self) -> impl Iterator<Item = Bytes> + use<'_> {
+        let mut items = self.items().peekable();
+        let (mut chunks, mut count, mut digest) = (0_u64, 0_u64, hash_of(b""));
+        let mut is_ended = false;
+        std::iter::from_fn(move || {
+            if items.peek().is_none() {
+                let end = Item::End { chunks, items: count, digest };
+                return (!std::mem::replace(&mut is_ended, true))
+                    .then(|| codec::encode(&[end].as_slice()));
+            }
+            let (mut held, mut size) = (Vec::new(), 0_usize);
+            while size < CHUNK_MAX
+                && held.len() < ITEMS_MAX
+                && let Some(item) = items.next_if(|item| {
+                    held.is_empty() || size.saturating_add(item.size()) <= CHUNK_MAX
+                })
+            {
+                size = size.saturating_add(item.size());
+                held.push(item);
+            }
+            let chunk = codec::encode(&held);
+            chunks = chunks.saturating_add(1);
+            count = count.saturating_add(held.len() as u64);
+            digest = hash_on(digest, &chunk);
+            Some(chunk)
+        })
+    }
+
+    /// The same for another cluster, which follows no Redis.
+    pub(crate) fn without_bridge(self) -> Self {
+        Self { bridge: None, ..self }
+    }
+
+    /// A hash of all chunks: equal on nodes that applied the same entries. Cost: that of encoding everything.
+    #[must_use]
+    pub fn digest(&self) -> u64 {
+        self.chunks().fold(hash_of(b""), |digest, chunk| hash_on(digest, &chunk))
+    }
+
+    fn items(&self) -> impl Iterator<Item = Item> + Send + use<'_> {
+        let start =
+            Item::Start { format: self.level.number(), now: self.now, revision: self.revision };
+        let databases =
+            (0_u8..).zip(&self.databases).flat_map(|(number, (swapped, shards, stakes))| {
+                let records = shards.iter().flat_map(|shard| shard.iter());
+                std::iter::once(Item::Database { number, swapped: *swapped })
+                    .chain(records.flat_map(|(key, record)| record_items(key, record)))
+                    .chain(stakes.iter().flat_map(|shard| shard.iter()).flat_map(stake_items))
+            });
+        let deletions = part_items(Part::Deletions, || codec::encode(&self.deletions));
+        let waits = part_items(Part::Waits, || codec::encode(&self.waits));
+        std::iter::once(start)
+            .chain(self.shared.map(|shared| Item::Shared(Box::new(shared))))
+            .chain(self.offset.map(|offset| Item::UnixTime { offset }))
+            .chain(databases)
+            .chain(deletions)
+            .chain(waits)
+            .chain(self.waits.confirming().map(Item::Confirms))
+            .chain(self.unconfirmed.iter().flat_map(unconfirmed_items))
+            .chain(self.scripts.evaluated().cloned().map(Item::Script))
+            .chain(self.scripts.loaded().cloned().map(Item::LoadedScript))
+            .chain(Some(self.messages).filter(MessageCount::is_any).map(Item::Messages))
+            .chain(Some(self.claims.epochs).filter(|it| *it != Epochs::default()).map(Item::Epochs))
+            .chain(
+                self.claims.iter().map(|(name, it)| Item::Claim(name.clone(), it.clone().into())),
+            )
+            .chain(self.bridge.clone().map(Item::Bridge))
+            .chain(self.session_items())
+    }
+
+    fn session_items(&self) -> impl Iterator<Item = Item> + Send + use<'_> {
+        self.sessions.iter().flat_map(|(id, session)| {
+            let batches = session.kept().flat_map(|(serial, replies)| {
+                let batch = Item::Batch { serial: *serial, count: replies.len() as u64 };
+                std::iter::once(batch).chain(replies.iter().cloned().map(Item::Reply))
+            });
+            let begin = Item::Session {
+                id: *id,
+                node: session.node,
+                placement: session.placement.clone(),
+                nonce: session.nonce,
+                last: session.last_serial(),
+            };
+            let served = session.kept_served().map(|served| Item::Served {
+                wait: served.wait,
+                after: served.after,
+                reply: served.reply.clone(),
+            });
+            std::iter::once(begin).chain(batches).chain(served)
+        })
+    }
+}
+
+fn stake_items<'a>(
+    (key, stakes): (&'a Bytes, &'a Arc<Stakes>),
+) -> impl Iterator<Item = Item> + Send + use<'a> {
+    stakes.iter().map(|(element, stake)| Item::Stake {
+        key: key.clone(),
+        element: element.clone(),
+        stake: stake.clone(),
+    })
+}
+
+fn unconfirmed_items<'a>(
+    (wait, taken): (&'a WaitId, &'a Unconfirmed),
+) -> impl Iterator<Item = Item> + Send + use<'a> {
+    let (until, deadline) = kind_and_time(taken.deadline);
+    let Unconfirmed { order, database, ref key, .. } = *taken;
+    let (wait, key) = (*wait, key.clone());
+    let (begin, elements, members) = match &taken.held {
+        Held::Elements { end, elements } => {
+            let end = *end;
+            (
+                Item::Unconfirmed { wait, order, database, key, end, deadline },
+                &elements[..],
+                &[][..],
+            )
+        }
+        Held::Members(members) => (
+            Item::UnconfirmedSorted { wait, order, database, key, deadline },
+            &[][..],
+            &members[..],
+        ),
+    };
+    let members = members
+        .iter()
+        .cloned()
+        .map(|HeldMember { member, score, holders }| Item::HeldMember { member, score, holders });
+    let elements = elements.iter().cloned().map(Item::Member);
+    until.into_iter().chain([begin]).chain(elements).chain(members)
+}
+
+/// A deadline as it stands in a snapshot: what tells its kind, if that is needed, and its time.
+const fn kind_and_time(deadline: Option<Deadline>) -> (Option<Item>, Option<Timestamp>) {
+    match deadline {
+        None => (None, None),
+        Some(Deadline::Steady(at)) => (None, Some(at)),
+        Some(Deadline::Unix(at)) => (Some(Item::Until), Some(at)),
+    }
+}
+
+fn record_items<'a>(key: &Text, record: &'a Record) -> impl Iterator<Item = Item> + Send + use<'a> {
+    let (key, revision) = (key.bytes(), record.revision);
+    let (until, deadline) = kind_and_time(record.deadline());
+    let (kind, elements): (Kind, Box<dyn Iterator<Item = Item> + Send>) = match &record.value {
+        Value::String(value) => {
+            let whole = Item::String { key, deadline, revision, value: value.bytes() };
+            return until.into_iter().chain([whole]).chain(None.into_iter().flatten());
+        }
+        Value::Set(set) => match &**set {
+            Set::Integers(numbers) => {
+                (Kind::Integers, Box::new(numbers.iter().copied().map(Item::Integer)))
+            }
+            Set::Members(members) => (
+                Kind::Members,
+                Box::new(members.iter().map(|(member, ())| Item::Member(member.clone()))),
+            ),
+        },
+        Value::Hash(hash) => {
+            let fields = hash.iter().map(|(field, value)| {
+                let (deadline, is_unix) = match hash.deadline(field) {
+                    None => return Item::Field(field.clone(), value.clone()),
+                    Some(Deadline::Steady(at)) => (at, false),
+                    Some(Deadline::Unix(at)) => (at, true),
+                };
+                let (field, value) = (field.clone(), value.clone());
+                Item::Expiring { field, value, deadline, is_unix }
+            });
+            (Kind::Hash, Box::new(fields))
+        }
+        Value::List(list) => (Kind::List, Box::new(list.iter().cloned().map(Item::Member))),
+        Value::Sorted(set) => {
+            let scored = |(member, score)| Item::Scored(Bytes::copy_from_slice(member), score);
+            (Kind::Sorted, Box::new(set.iter().map(scored)))
+        }
+        Value::Stream(stream) => (Kind::Stream, Box::new(stream_items(stream))),
+    };
+    let begin = Item::Collection { key, deadline, revision, kind };
+    until.into_iter().chain([begin]).chain(Some(elements).into_iter().flatten())
+}
+
+fn stream_items(stream: &Stream) -> impl Iterator<Item = Item> + Send {
+    let Stream { last, deleted, added, .. } = *stream;
+    let blocks = stream.blocks().map(|block| Item::Block {
+        first: block.first,
+        added: block.added,
+        bytes: Bytes::copy_from_slice(&block.bytes),
+    });
+    let groups = stream.groups.iter().flat_map(|(name, group)| {
+        let begin = Item::Group { name: name.clone(), last: group.last, read: group.read };
+        let consumers = group.consumers().flat_map(|(_, consumer)| {
+            let Consumer { ref name, seen, active, .. } = *consumer;
+            let ids = consumer.pending(StreamId::MIN);
+            let pending = ids.filter_map(|id| group.get(id)).map(|pending| {
+                let Pending { id, given, deliveries, .. } = pending;
+                Item::Pending { id, given, deliveries }
+            });
+            std::iter::once(Item::Consumer { name: name.clone(), seen, active }).chain(pending)
+        });
+        std::iter::once(begin).chain(consumers)
+    });
+    std::iter::once(Item::History { last, deleted, added }).chain(blocks).chain(groups)
+}
+
+/// Encodes a part when it is its turn.
+fn part_items(
+    part: Part,
+    encode: impl FnOnce() -> Bytes + Send,
+) -> impl Iterator<Item = Item> + Send {
+    let pieces = std::iter::once_with(encode).flat_map(|bytes| {
+        let mut rest = bytes;
+        std::iter::from_fn(move || {
+            let piece = rest.split_to(PIECE_MAX.min(rest.len()));
+            (!piece.is_empty()).then_some(Item::Piece(piece))
+        })
+    });
+    std::iter::once(Item::Part(part)).chain(pieces)
+}
+
+impl Item {
+    /// About how many bytes it takes.
+    fn size(&self) -> usize {
+        const SMALL: usize = 24;
+        const OWNER: usize = 16;
+        let more = match self {
+            Self::String { key, value, .. } => key.len().saturating_add(value.len()),
+            Self::Collection { key: bytes, .. }
+            | Self::Unconfirmed { key: bytes, .. }
+            | Self::UnconfirmedSorted { key: bytes, .. }
+            | Self::Scored(bytes, _)
+            | Self::Member(bytes)
+            | Self::Script(bytes)
+            | Self::LoadedScript(bytes)
+            | Self::Block { bytes, .. }
+            | Self::Group { name: bytes, .. }
+            | Self::Consumer { name: bytes, .. }
+            | Self::Piece(bytes) => bytes.len(),
+            Self::Field(field, value) | Self::Expiring { field, value, .. } => {
+                field.len().saturating_add(value.len())
+            }
+            Self::Claim(name, claimed) => name.len().saturating_add(claimed.saved_bytes()),
+            Self::Session { placement, .. } => placement.name.len(),
+            Self::Reply(reply) | Self::Served { reply, .. } => reply.size(),
+            Self::HeldMember { member, holders, .. } => {
+                member.len().saturating_add(holders.len().saturating_mul(OWNER))
+            }
+            Self::Stake { key, element, stake } => {
+                let element = element.as_ref().map_or(0, Bytes::len);
+                let owners = stake.owners().count().saturating_mul(OWNER);
+                key.len().saturating_add(element).saturating_add(owners)
+            }
+            Self::Start { .. }
+            | Self::Database { .. }
+            | Self::Integer(_)
+            | Self::Part(_)
+            | Self::Batch { .. }
+            | Self::Confirms(_)
+            | Self::UnixTime { .. }
+            | Self::Until
+            | Self::Bridge(_)
+            | Self::Shared(_)
+            | Self::Messages(_)
+            | Self::Epochs(_)
+            | Self::History { .. }
+            | Self::Pending { .. }
+            | Self::End { .. } => 0,
+        };
+        more.saturating_add(SMALL)
+    }
+}

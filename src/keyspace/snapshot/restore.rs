@@ -1,0 +1,573 @@
+//! A keyspace made of the chunks of a snapshot.
+//!
+//! Owns the reader of the format that `mod.rs` describes. Invariant: chunks that are damaged, cut short, out of
+//! order or made up are an error, never a panic and never a keyspace that breaks its own invariants.
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+
+use super::{Item, Kind, Part};
+use crate::codec;
+use crate::command::arguments::parse_integer;
+use crate::command::{Level, Reply};
+use crate::ids::{SessionId, WaitId};
+use crate::keyspace::bound::stakes::{Spot, Stake};
+use crate::keyspace::collections::table::Table;
+use crate::keyspace::expiry::deadline::Deadline;
+use crate::keyspace::records::shards::{hash_of, hash_on};
+use crate::keyspace::records::value::{Hash, List, Record, Set, Value};
+use crate::keyspace::session::{Served, Session};
+use crate::keyspace::sorted_sets::members::SortedSet;
+use crate::keyspace::streams::restore::StreamParts;
+use crate::keyspace::waits::unconfirmed::{Held, HeldMember, Unconfirmed};
+use crate::keyspace::{Keyspace, Limits};
+use crate::time::Timestamp;
+
+/// The oldest format that can be read.
+const FORMAT_OLDEST: u16 = 1;
+
+/// Chunks that are no snapshot. Give up on it and ask for another.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// A chunk that cannot be decoded.
+    #[error("snapshot chunk {number}: {source}")]
+    Chunk {
+        /// Its place, from 0.
+        number: u64,
+        /// What is wrong with it.
+        source: codec::Error,
+    },
+    /// A chunk that makes no sense where it stands.
+    #[error("snapshot chunk {number}: {what}")]
+    Content {
+        /// Its place, from 0.
+        number: u64,
+        /// What is wrong with it.
+        what: &'static str,
+    },
+    /// The last chunk has not come yet, or one was refused.
+    #[error("snapshot ends after chunk {number} without its last one")]
+    Incomplete {
+        /// How many came.
+        number: u64,
+    },
+    /// A later release has written it. Use that release.
+    #[error(
+        "the state is at feature level {level}, and quorate {} supports levels up to {}",
+        env!("CARGO_PKG_VERSION"),
+        Level::NEWEST
+    )]
+    TooNew {
+        /// Its feature level.
+        level: Level,
+    },
+}
+
+/// What is wrong where the kind of a deadline stands before something else.
+const NO_DEADLINE: &str = "tells the kind of a deadline that there is not";
+
+/// Puts a keyspace together from the chunks of a snapshot, in their order.
+#[derive(Debug)]
+pub struct Restore {
+    keyspace: Keyspace,
+    /// The database whose keys come.
+    database: Option<u8>,
+    /// Whether the deadline of the next key is Unix time.
+    is_until: bool,
+    open: Open,
+    chunks: u64,
+    items: u64,
+    digest: u64,
+    state: State,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum State {
+    Empty,
+    Started,
+    Ended,
+    Refused,
+}
+
+/// What the next items may belong to.
+#[derive(Debug)]
+enum Open {
+    Nothing,
+    Collection {
+        key: Bytes,
+        deadline: Option<Deadline>,
+        revision: u64,
+        elements: Elements,
+    },
+    Part {
+        part: Part,
+        bytes: BytesMut,
+    },
+    Session {
+        id: SessionId,
+        session: Session,
+        batch: Option<ReplyBatch>,
+    },
+    /// What a client has taken, and what is to be put into it: elements of a list, or members of a sorted set.
+    Unconfirmed {
+        wait: WaitId,
+        taken: Unconfirmed,
+        elements: Vec<Bytes>,
+        members: Vec<HeldMember>,
+    },
+}
+
+#[derive(Debug)]
+struct ReplyBatch {
+    serial: u64,
+    count: u64,
+    replies: Vec<Reply>,
+}
+
+#[derive(Debug)]
+enum Elements {
+    Integers(Vec<i64>),
+    Members(Table<()>),
+    Hash(Hash),
+    List(List),
+    Sorted(SortedSet),
+    Stream(Box<StreamParts>),
+}
+
+impl Restore {
+    /// Starts with nothing.
+    #[must_use]
+    pub fn new(limits: Limits) -> Self {
+        Self {
+            keyspace: Keyspace::new(limits),
+            database: None,
+            is_until: false,
+            open: Open::Nothing,
+            chunks: 0,
+            items: 0,
+            digest: hash_of(b""),
+            state: State::Empty,
+        }
+    }
+
+    /// Takes the next chunk.
+    ///
+    /// # Errors
+    /// When it is no chunk of a snapshot, or not the next one. Further chunks are then refused too.
+    pub fn feed(&mut self, chunk: &[u8]) -> Result<(), Error> {
+        let number = self.chunks;
+        let result = self
+            .check_level(chunk)
+            .and_then(|()| {
+                codec::decode::<Vec<Item>>(chunk).map_err(|source| Error::Chunk { number, source })
+            })
+            .and_then(|items| {
+                let count = items.len() as u64;
+                items
+                    .into_iter()
+                    .try_for_each(|item| self.take(item))
+                    .map_err(|what| Error::Content { number, what })?;
+                self.items = self.items.saturating_add(count);
+                Ok(())
+            });
+        if result.is_err() {
+            self.state = State::Refused;
+        }
+        self.chunks = self.chunks.saturating_add(1);
+        self.digest = hash_on(self.digest, chunk);
+        result
+    }
+
+    /// Looks at the format before the items behind it, which a later release may have added.
+    fn check_level(&self, chunk: &[u8]) -> Result<(), Error> {
+        // The number of items, the variant of the first one, and its first field.
+        match codec::decode_start::<(u64, u32, Level)>(chunk) {
+            Ok(((_, 0, level), _)) if self.state == State::Empty && level > Level::NEWEST => {
+                Err(Error::TooNew { level })
+            }
+            Ok(_) | Err(_) => Ok(()),
+        }
+    }
+
+    /// Gives the keyspace once all chunks have come.
+    ///
+    /// # Errors
+    /// When some are missing or one was refused.
+    pub fn finish(self) -> Result<Keyspace, Error> {
+        if self.state == State::Ended {
+            return Ok(self.keyspace);
+        }
+        Err(Error::Incomplete { number: self.chunks })
+    }
+
+    fn take(&mut self, item: Item) -> Result<(), &'static str> {
+        match (self.state, &item) {
+            (State::Empty, Item::Start { .. }) | (State::Started, _) => {}
+            (State::Empty, _) => return Err("does not begin with a start"),
+            (State::Ended, _) => return Err("stands behind the end"),
+            (State::Refused, _) => return Err("stands behind a chunk that was refused"),
+        }
+        let Some(item) = self.open.add(item)? else {
+            return Ok(());
+        };
+        self.close()?;
+        let has_deadline = matches!(
+            item,
+            Item::String { .. }
+                | Item::Collection { .. }
+                | Item::Unconfirmed { .. }
+                | Item::UnconfirmedSorted { .. }
+        );
+        if self.is_until && !has_deadline {
+            return Err(NO_DEADLINE);
+        }
+        self.begin(item)
+    }
+
+    fn start(&mut self, format: u16, now: Timestamp, revision: u64) -> Result<(), &'static str> {
+        if self.state == State::Started {
+            return Err("starts twice");
+        }
+        if format < FORMAT_OLDEST {
+            return Err("is of another format");
+        }
+        self.keyspace.level = Level::new(format).max(Level::V0_2);
+        (self.keyspace.now, self.keyspace.revision) = (now, revision);
+        self.state = State::Started;
+        Ok(())
+    }
+
+    /// Takes an item that belongs to nothing before it.
+    fn begin(&mut self, item: Item) -> Result<(), &'static str> {
+        match item {
+            Item::Start { format, now, revision } => self.start(format, now, revision)?,
+            Item::Database { number, swapped } => {
+                let home = self.keyspace.databases.get_mut(usize::from(number));
+                home.ok_or("names a database that does not exist")?.swapped = swapped;
+                self.database = Some(number);
+            }
+            Item::String { key, deadline, revision, value } => {
+                let deadline = self.deadline(deadline)?;
+                self.insert(&key, Record::new(Value::String(value.into()), deadline, revision))?;
+            }
+            Item::Collection { key, deadline, revision, kind } => {
+                let deadline = self.deadline(deadline)?;
+                self.open = Open::Collection { key, deadline, revision, elements: kind.into() };
+            }
+            Item::Stake { key, element, stake } => {
+                let database = self.database.ok_or("holds a stake of no database")?;
+                self.stake(Spot { database, key, element }, stake)?;
+            }
+            Item::Confirms(wait) => {
+                if !self.keyspace.waits.set_confirms(wait) {
+                    return Err("tells of a wait that is not there");
+                }
+            }
+            Item::Unconfirmed { wait, order, database, key, end, deadline } => {
+                let held = Held::Elements { end, elements: Vec::new().into() };
+                self.hold(wait, (order, database, key), deadline, held)?;
+            }
+            Item::UnconfirmedSorted { wait, order, database, key, deadline } => {
+                let held = Held::Members(Vec::new().into());
+                self.hold(wait, (order, database, key), deadline, held)?;
+            }
+            Item::UnixTime { offset } => self.keyspace.offset = Some(offset),
+            Item::Shared(shared) => {
+                shared.in_effect.check().map_err(|_| "holds settings that cannot be used")?;
+                self.keyspace.put_shared(*shared);
+            }
+            Item::Until => self.is_until = true,
+            Item::Bridge(mark) => self.keyspace.bridge = Some(mark),
+            Item::Script(body) => self.keyspace.scripts.keep(body),
+            Item::Messages(count) => self.keyspace.messages = count,
+            Item::Epochs(epochs) => Arc::make_mut(&mut self.keyspace.claims).epochs = epochs,
+            Item::Claim(name, it) => Arc::make_mut(&mut self.keyspace.claims).restore(name, *it)?,
+            Item::LoadedScript(body) => self.keyspace.scripts.load(body),
+            Item::Part(part) => self.open = Open::Part { part, bytes: BytesMut::new() },
+            Item::Session { id, node, placement, nonce, last } => {
+                let mut session = Session::new(node, placement, nonce);
+                session.set_last_serial(last);
+                self.open = Open::Session { id, session, batch: None };
+            }
+            Item::End { chunks, items, digest } => self.end(chunks, items, digest)?,
+            Item::Integer(_)
+            | Item::Member(_)
+            | Item::Field(..)
+            | Item::Scored(..)
+            | Item::Expiring { .. }
+            | Item::HeldMember { .. }
+            | Item::History { .. }
+            | Item::Block { .. }
+            | Item::Group { .. }
+            | Item::Consumer { .. }
+            | Item::Pending { .. }
+            | Item::Piece(_)
+            | Item::Batch { .. }
+            | Item::Reply(_)
+            | Item::Served { .. } => return Err("holds a part of nothing"),
+        }
+        Ok(())
+    }
+
+    /// Ends the snapshot, if this is all of it.
+    fn end(&mut self, chunks: u64, items: u64, digest: u64) -> Result<(), &'static str> {
+        if (chunks, items, digest) != (self.chunks, self.items, self.digest) {
+            return Err("ends another sequence of chunks");
+        }
+        self.check_sessions()?;
+        self.state = State::Ended;
+        Ok(())
+    }
+
+    /// Begins what a client has taken.
+    fn hold(
+        &mut self,
+        wait: WaitId,
+        (order, database, key): (u64, u8, Bytes),
+        deadline: Option<Timestamp>,
+        held: Held,
+    ) -> Result<(), &'static str> {
+        let deadline = self.deadline(deadline)?;
+        let taken = Unconfirmed { order, database, key, deadline, held };
+        if self.keyspace.databases.len() <= usize::from(database) {
+            return Err("names a database that does not exist");
+        }
+        let (elements, members) = (Vec::new(), Vec::new());
+        self.open = Open::Unconfirmed { wait, taken, elements, members };
+        Ok(())
+    }
+
+    /// The deadline of a key, of the kind that was told before it.
+    fn deadline(&mut self, at: Option<Timestamp>) -> Result<Option<Deadline>, &'static str> {
+        match (std::mem::take(&mut self.is_until), at) {
+            (true, None) => Err(NO_DEADLINE),
+            (true, at) => Ok(at.map(Deadline::Unix)),
+            (false, at) => Ok(at.map(Deadline::Steady)),
+        }
+    }
+
+    /// Refuses what belongs to a session that is not open.
+    fn check_sessions(&self) -> Result<(), &'static str> {
+        let Keyspace { bound, unconfirmed, sessions, .. } = &self.keyspace;
+        if bound.owners().keys().any(|owner| !sessions.contains_key(&owner.session)) {
+            return Err("binds something to a session that is not open");
+        }
+        if self.keyspace.claims.sessions().any(|session| !sessions.contains_key(&session)) {
+            return Err("holds a claim of a session that is not open");
+        }
+        let holders = unconfirmed.values().flat_map(|taken| taken.held.holders());
+        let mut all = unconfirmed.keys().map(|wait| wait.session).chain(holders);
+        if all.any(|session| !sessions.contains_key(&session)) {
+            return Err("holds elements for a session that is not open");
+        }
+        Ok(())
+    }
+
+    /// Puts what was open into the keyspace.
+    fn close(&mut self) -> Result<(), &'static str> {
+        match std::mem::replace(&mut self.open, Open::Nothing) {
+            Open::Nothing => Ok(()),
+            Open::Collection { key, deadline, revision, elements } => {
+                let value = elements.into_value().ok_or("holds an empty collection")?;
+                self.insert(&key, Record::new(value, deadline, revision))
+            }
+            Open::Part { part, bytes } => {
+                match part {
+                    Part::Deletions => self.keyspace.deletions = decode(&bytes)?,
+                    Part::Waits => self.keyspace.waits = decode(&bytes)?,
+                }
+                Ok(())
+            }
+            Open::Unconfirmed { wait, taken, elements, members } => {
+                let held = match taken.held {
+                    Held::Elements { end, .. } => Held::Elements { end, elements: elements.into() },
+                    Held::Members(_) => Held::Members(members.into()),
+                };
+                if held.len() == 0 {
+                    return Err("holds no element for a client");
+                }
+                let taken = Unconfirmed { held, ..taken };
+                let twin = self.keyspace.unconfirmed.insert(wait, taken);
+                if twin.is_some() { Err("holds elements for a client twice") } else { Ok(()) }
+            }
+            Open::Session { id, session, batch } => {
+                if batch.is_some() {
+                    return Err("holds a batch without all its replies");
+                }
+                let sessions = &mut self.keyspace.sessions;
+                if sessions.values().any(|other| other.node == session.node) {
+                    return Err("holds two sessions of a node");
+                }
+                let twin = sessions.insert(id, session);
+                if twin.is_some() { Err("holds a session twice") } else { Ok(()) }
+            }
+        }
+    }
+
+    /// Binds a value that is there, in a way in which it can be bound.
+    fn stake(&mut self, spot: Spot, stake: Stake) -> Result<(), &'static str> {
+        let home = self.keyspace.databases.get(usize::from(spot.database));
+        let record = home.and_then(|home| home.get(&spot.key));
+        let (Some(record), None) = (record, self.keyspace.bound.get(&spot)) else {
+            return Err("binds what is not there, or twice");
+        };
+        let text = match (&record.value, &spot.element) {
+            (Value::String(text), None) => Some(&text[..]),
+            (Value::Hash(hash), Some(field)) => hash.get(field).map(|text| &text[..]),
+            _ => None,
+        };
+        let fits = match (&stake, text) {
+            (Stake::Owned(_), text) => {
+                let consumer = match (&record.value, &spot.element) {
+                    (Value::Stream(stream), Some(consumer)) => stream.has_consumer(consumer),
+                    _ => false,
+                };
+                text.is_some() || consumer
+            }
+            (Stake::Shares { amounts, .. }, Some(text)) => {
+                !amounts.is_empty() && parse_integer(text).is_some()
+            }
+            (Stake::Held(holders), None) => {
+                let is_member = match (&record.value, &spot.element) {
+                    (Value::Set(set), Some(member)) => set.contains(member),
+                    (Value::Sorted(set), Some(member)) => set.score(member).is_some(),
+                    _ => false,
+                };
+                is_member && !holders.is_empty()
+            }
+            (Stake::Shares { .. }, None) | (Stake::Held(_), Some(_)) => false,
+        };
+        if !fits {
+            return Err("binds a value as it cannot be bound");
+        }
+        self.keyspace.bound.put(spot, stake);
+        Ok(())
+    }
+
+    fn insert(&mut self, key: &[u8], record: Record) -> Result<(), &'static str> {
+        let number = self.database.ok_or("holds a key of no database")?;
+        let home = self.keyspace.databases.get_mut(usize::from(number));
+        let home = home.ok_or("names a database that does not exist")?;
+        if home.insert(key, record).is_some() { Err("holds a key twice") } else { Ok(()) }
+    }
+}
+
+fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Result<T, &'static str> {
+    codec::decode(bytes).map_err(|_| "holds a part that cannot be decoded")
+}
+
+impl Open {
+    /// Adds an item that belongs to what is open; gives back one that does not.
+    fn add(&mut self, item: Item) -> Result<Option<Item>, &'static str> {
+        match (self, item) {
+            (Self::Collection { elements, .. }, item) => elements.add(item),
+            (Self::Unconfirmed { taken, elements, .. }, Item::Member(element))
+                if matches!(taken.held, Held::Elements { .. }) =>
+            {
+                elements.push(element);
+                Ok(None)
+            }
+            (
+                Self::Unconfirmed { taken, members, .. },
+                Item::HeldMember { member, score, holders },
+            ) if matches!(taken.held, Held::Members(_)) && !score.is_nan() => {
+                members.push(HeldMember { member, score, holders });
+                Ok(None)
+            }
+            (Self::Part { bytes, .. }, Item::Piece(piece)) => {
+                if bytes.len().saturating_add(piece.len()) > codec::LIMIT {
+                    return Err("holds a part that is too large");
+                }
+                bytes.extend_from_slice(&piece);
+                Ok(None)
+            }
+            (Self::Session { session, batch, .. }, Item::Batch { serial, count }) => {
+                if batch.is_some() {
+                    return Err("holds a batch without all its replies");
+                }
+                *batch = Some(ReplyBatch { serial, count, replies: Vec::new() });
+                complete(session, batch);
+                Ok(None)
+            }
+            (Self::Session { session, batch: None, .. }, Item::Served { wait, after, reply }) => {
+                session.keep_served(Served { wait, after, reply });
+                Ok(None)
+            }
+            (Self::Session { session, batch, .. }, Item::Reply(reply)) => {
+                let open = batch.as_mut().ok_or("holds a reply of no batch")?;
+                open.replies.push(reply);
+                complete(session, batch);
+                Ok(None)
+            }
+            (_, item) => Ok(Some(item)),
+        }
+    }
+}
+
+/// Gives a batch to its session once it has all its replies.
+fn complete(session: &mut Session, batch: &mut Option<ReplyBatch>) {
+    if let Some(whole) = batch.take_if(|batch| batch.replies.len() as u64 >= batch.count) {
+        session.put_back(whole.serial, Arc::from(whole.replies));
+    }
+}
+
+impl From<Kind> for Elements {
+    fn from(kind: Kind) -> Self {
+        match kind {
+            Kind::Integers => Self::Integers(Vec::new()),
+            Kind::Members => Self::Members(Table::default()),
+            Kind::Hash => Self::Hash(Hash::default()),
+            Kind::List => Self::List(List::default()),
+            Kind::Sorted => Self::Sorted(SortedSet::default()),
+            Kind::Stream => Self::Stream(Box::default()),
+        }
+    }
+}
+
+impl Elements {
+    /// Adds an element of this kind of collection; gives back what is none.
+    fn add(&mut self, item: Item) -> Result<Option<Item>, &'static str> {
+        let is_new = match (self, item) {
+            (Self::Integers(numbers), Item::Integer(number)) => {
+                let is_new = numbers.last().is_none_or(|last| *last < number);
+                numbers.push(number);
+                is_new
+            }
+            (Self::Members(members), Item::Member(member)) => members.insert(member, ()).is_none(),
+            (Self::List(list), Item::Member(element)) => {
+                list.push_back(element);
+                true
+            }
+            (Self::Hash(hash), Item::Field(field, value)) => hash.insert(field, value).is_none(),
+            (Self::Hash(hash), Item::Expiring { field, value, deadline, is_unix }) => {
+                let kind = if is_unix { Deadline::Unix } else { Deadline::Steady };
+                let is_new = hash.insert(field.clone(), value).is_none();
+                hash.set_deadline(&field, Some(kind(deadline)));
+                is_new
+            }
+            (Self::Sorted(set), Item::Scored(member, score)) => {
+                !score.is_nan() && set.insert(&member, score).is_none()
+            }
+            (Self::Stream(parts), item) => return parts.add(item),
+            (_, item) => return Ok(Some(item)),
+        };
+        if is_new { Ok(None) } else { Err("holds an element twice or out of order") }
+    }
+
+    /// The value, unless it is empty.
+    fn into_value(self) -> Option<Value> {
+        match self {
+            Self::Integers(numbers) => {
+                (!numbers.is_empty()).then(|| Value::Set(Arc::new(Set::Integers(numbers))))
+            }
+            Self::Members(members) => {
+                (members.len() > 0).then(|| Value::Set(Arc::new(Set::Members(members))))
+            }
+            Self::Hash(hash) => (hash.len() > 0).then(|| Value::Hash(Arc::new(hash))),
+            Self::List(list) => (list.len() > 0).then(|| Value::List(Arc::new(list))),
+            Self::Sorted(set) => (set.len() > 0).then(|| Value::Sorted(Arc::new(set))),
+            Self::Stream(parts) => parts.into_value(),
+        }
+    }
+}

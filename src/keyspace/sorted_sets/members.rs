@@ -1,0 +1,403 @@
+//! A sorted set: members with scores, found by their name and by their rank.
+//!
+//! Owns the order, which is by score and then by member. Members stand once, in a table, in the order in which they came, so
+//! that a walk over them never misses one whose score changes; the ranks name their places there. Invariants: each place has
+//! one rank, with the same score; no score is NaN.
+
+use std::cmp::Ordering;
+use std::ops::{Bound, Range};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::sorted_set::{Query, Span};
+use crate::keyspace::collections::rank_tree::Ranks;
+use crate::keyspace::collections::table::Table;
+use crate::keyspace::cost::footprint::{ELEMENT, parts};
+
+/// Distinct members, each with a score.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct SortedSet {
+    members: Table<f64, Box<[u8]>>,
+    order: Ranks<Ranked>,
+}
+
+/// A member in the order: its score, and its place in the table.
+#[derive(Clone, Copy, Debug)]
+struct Ranked {
+    score: f64,
+    place: usize,
+}
+
+/// Equal if the same members came in the same order and have the same scores.
+impl PartialEq for SortedSet {
+    fn eq(&self, other: &Self) -> bool {
+        self.members == other.members
+    }
+}
+
+impl SortedSet {
+    /// How many members there are.
+    pub(crate) fn len(&self) -> usize {
+        self.members.len()
+    }
+
+    pub(crate) fn footprint(&self) -> u64 {
+        parts(self.len(), ELEMENT, self.members.key_bytes())
+    }
+
+    pub(crate) fn score(&self, member: &[u8]) -> Option<f64> {
+        self.members.get(member).copied()
+    }
+
+    /// The member that came at a place, counted from 0.
+    pub(crate) fn at(&self, place: usize) -> Option<(&[u8], f64)> {
+        self.members.get_index(place).map(|(member, score)| (&**member, *score))
+    }
+
+    /// All members in the order in which they came.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], f64)> {
+        self.members.iter().map(|(member, score)| (&**member, *score))
+    }
+
+    /// The member at a rank, counted from the lowest score.
+    pub(crate) fn at_rank(&self, rank: usize) -> Option<(&[u8], f64)> {
+        let (leaf, place) = self.order.leaf(rank)?;
+        self.at(leaf.get(place)?.place)
+    }
+
+    /// How many members stand before one.
+    pub(crate) fn rank(&self, member: &[u8]) -> Option<usize> {
+        let score = self.score(member)?;
+        Some(self.rank_of(score, member))
+    }
+
+    /// How many members stand before a score and a name.
+    fn rank_of(&self, score: f64, member: &[u8]) -> usize {
+        self.order.count_before(|ranked| match ranked.score.partial_cmp(&score) {
+            Some(Ordering::Less) => true,
+            Some(Ordering::Greater) => false,
+            Some(Ordering::Equal) | None => self.name(ranked) < member,
+        })
+    }
+
+    fn name(&self, ranked: &Ranked) -> &[u8] {
+        self.at(ranked.place).map_or(&[], |(member, _)| member)
+    }
+
+    /// Gives a member a score, and gives back the one that it had. A score that is NaN leaves all as it is; -0 is 0, as in a small
+    /// sorted set of Redis.
+    pub(crate) fn insert(&mut self, member: &[u8], score: f64) -> Option<f64> {
+        let score = score + 0.0;
+        let place = self.members.place_of(member);
+        let old = place.and_then(|place| self.at(place)).map(|(_, score)| score);
+        if score.is_nan() || old == Some(score) {
+            return old;
+        }
+        if let Some(old) = old {
+            self.order.remove(self.rank_of(old, member));
+        }
+        let rank = self.rank_of(score, member);
+        let place = place.unwrap_or_else(|| self.members.len());
+        self.order.insert(rank, Ranked { score, place });
+        match self.members.value_mut(place) {
+            Some(there) => *there = score,
+            None => drop(self.members.insert(member.into(), score)),
+        }
+        old
+    }
+
+    /// Removes a member and gives its score. The member that came last takes its place in the table.
+    pub(crate) fn remove(&mut self, member: &[u8]) -> Option<f64> {
+        let rank = self.rank(member)?;
+        self.remove_rank(rank).map(|(_, score)| score)
+    }
+
+    /// Removes the member at a rank and gives it.
+    pub(crate) fn remove_rank(&mut self, rank: usize) -> Option<(Bytes, f64)> {
+        let Ranked { place, .. } = self.order.remove(rank)?;
+        let last = self.members.len().saturating_sub(1);
+        if place != last
+            && let Some((member, score)) = self.at(last)
+        {
+            let rank = self.rank_of(score, member);
+            self.order.replace(rank, Ranked { score, place });
+        }
+        let (member, score) = self.members.swap_remove_index(place)?;
+        Some((Bytes::from(member), score))
+    }
+
+    /// The ranks of the members in a span.
+    pub(crate) fn ranks(&self, span: &Span) -> Range<usize> {
+        let (first, end) = match span {
+            Span::Ranks(first, last) => return ranks_between(*first, *last, self.len()),
+            Span::Scores(first, last) => {
+                let before = |bound: &Bound<f64>, is_end: bool| {
+                    self.order.count_before(|ranked| comes_before(&ranked.score, bound, is_end))
+                };
+                (before(first, false), before(last, true))
+            }
+            Span::Members(first, last) => {
+                let before = |bound: &Bound<Bytes>, is_end: bool| {
+                    let bound = bound.as_ref().map(|name| &name[..]);
+                    self.order
+                        .count_before(|ranked| comes_before(&self.name(ranked), &bound, is_end))
+                };
+                (before(first, false), before(last, true))
+            }
+        };
+        first..end.max(first)
+    }
+
+    /// The ranks that a query asks for.
+    pub(crate) fn asked(&self, query: &Query) -> Range<usize> {
+        let len = self.len();
+        let Range { start, end } = self.ranks(&query.span);
+        // Ranks count from the end at which the query begins, and are limited by nothing else.
+        if let (Span::Ranks(..), true) = (&query.span, query.is_reversed) {
+            return len - end..len - start;
+        }
+        let most = |number: u64| usize::try_from(number).unwrap_or(usize::MAX).min(end - start);
+        let passed = most(query.offset);
+        let count = query.limit.map_or(usize::MAX, most).min(end - start - passed);
+        if query.is_reversed {
+            end - passed - count..end - passed
+        } else {
+            start + passed..start + passed + count
+        }
+    }
+}
+
+/// Tells whether something stands before a range that begins at `bound`, or before what follows one that ends there.
+fn comes_before<T: PartialOrd>(item: &T, bound: &Bound<T>, is_end: bool) -> bool {
+    match bound {
+        Bound::Included(bound) if is_end => item <= bound,
+        Bound::Included(bound) => item < bound,
+        Bound::Excluded(bound) if is_end => item < bound,
+        Bound::Excluded(bound) => item <= bound,
+        Bound::Unbounded => is_end,
+    }
+}
+
+/// The ranks from one to another, both included, which count from -1 at the other end.
+fn ranks_between(first: i64, last: i64, len: usize) -> Range<usize> {
+    let place = |rank: i64| {
+        let from_end = usize::try_from(rank.unsigned_abs()).unwrap_or(usize::MAX);
+        if rank < 0 { len.checked_sub(from_end) } else { Some(from_end.min(len)) }
+    };
+    let start = place(first).unwrap_or(0);
+    let end = place(last).map_or(0, |last| last.saturating_add(1).min(len));
+    if start < end { start..end } else { 0..0 }
+}
+
+/// Members with their scores, rank by rank, of the sorted set as it is when the walk begins.
+#[derive(Debug)]
+pub(crate) struct Walk {
+    set: Arc<SortedSet>,
+    ranks: Range<usize>,
+    is_reversed: bool,
+    /// Some of the next ones, the first of them last.
+    next: Vec<Ranked>,
+}
+
+/// How many members a walk looks up at once.
+const AHEAD: usize = 64;
+
+impl Walk {
+    pub(crate) const fn new(set: Arc<SortedSet>, ranks: Range<usize>, is_reversed: bool) -> Self {
+        Self { set, ranks, is_reversed, next: Vec::new() }
+    }
+
+    fn look_ahead(&mut self) -> Option<()> {
+        let Self { set, ranks, is_reversed, next } = self;
+        let most = ranks.len().min(AHEAD);
+        let rank = if *is_reversed { ranks.end.checked_sub(1)? } else { ranks.start };
+        let (leaf, place) = set.order.leaf(rank).filter(|_| most > 0)?;
+        if *is_reversed {
+            let found = leaf.get((place + 1).saturating_sub(most)..=place)?;
+            next.extend(found);
+            ranks.end -= found.len();
+        } else {
+            let found = leaf.get(place..leaf.len().min(place + most))?;
+            next.extend(found.iter().rev());
+            ranks.start += found.len();
+        }
+        Some(())
+    }
+}
+
+impl Iterator for Walk {
+    type Item = (Bytes, f64);
+
+    fn next(&mut self) -> Option<(Bytes, f64)> {
+        if self.next.is_empty() {
+            self.look_ahead()?;
+        }
+        let ranked = self.next.pop()?;
+        Some((Bytes::copy_from_slice(self.set.name(&ranked)), ranked.score))
+    }
+
+    fn size_hint(&self) -> (usize, Option<usize>) {
+        let left = self.ranks.len().saturating_add(self.next.len());
+        (left, Some(left))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    /// One kind of change.
+    #[derive(Clone, Debug)]
+    enum Step {
+        /// Gives members a score, or each its own.
+        Insert {
+            first: u16,
+            count: u16,
+            score: i8,
+            is_spread: bool,
+        },
+        Remove {
+            first: u16,
+            count: u16,
+        },
+        RemoveRank(prop::sample::Index, u16),
+        Share,
+    }
+
+    fn steps() -> impl Strategy<Value = Vec<Step>> {
+        let (member, count) = (|| 0..3000_u16, || prop_oneof![0..12_u16, 0..2000_u16]);
+        let step = prop_oneof![
+            5 => (member(), count(), -4..4_i8, any::<bool>()).prop_map(
+                |(first, count, score, is_spread)| Step::Insert { first, count, score, is_spread }
+            ),
+            2 => (member(), count()).prop_map(|(first, count)| Step::Remove { first, count }),
+            2 => (any::<prop::sample::Index>(), count())
+                .prop_map(|(rank, count)| Step::RemoveRank(rank, count)),
+            1 => Just(Step::Share),
+        ];
+        prop::collection::vec(step, 1..20)
+    }
+
+    fn name(number: u16) -> Vec<u8> {
+        number.to_string().into_bytes()
+    }
+
+    /// The scores by member, as the plainest model.
+    type Model = BTreeMap<Vec<u8>, f64>;
+
+    fn in_order(model: &Model) -> Vec<(Bytes, f64)> {
+        let mut all: Vec<_> = model.iter().collect();
+        all.sort_by(|a, b| a.1.total_cmp(b.1).then(a.0.cmp(b.0)));
+        all.into_iter().map(|(member, score)| (Bytes::from(member.clone()), *score)).collect()
+    }
+
+    fn check(set: &SortedSet, model: &Model) {
+        let (all, shared) = (in_order(model), Arc::new(set.clone()));
+        assert_eq!(set.len(), all.len());
+        assert!(Walk::new(shared.clone(), 0..set.len(), false).eq(all.iter().cloned()));
+        assert!(Walk::new(shared, 0..set.len(), true).eq(all.iter().rev().cloned()));
+        for (rank, (member, score)) in all.iter().enumerate().step_by(37) {
+            assert_eq!((set.rank(member), set.score(member)), (Some(rank), Some(*score)));
+        }
+        for score in [-5.0, -1.0, 0.0, 2.5, 3.0] {
+            let below = all.iter().filter(|(_, there)| *there < score).count();
+            let up_to = all.iter().filter(|(_, there)| *there <= score).count();
+            let from = |first, last| set.ranks(&Span::Scores(first, last));
+            assert_eq!(from(Bound::Included(score), Bound::Included(score)), below..up_to);
+            assert_eq!(from(Bound::Unbounded, Bound::Excluded(score)), 0..below);
+            assert_eq!(from(Bound::Excluded(score), Bound::Unbounded), up_to..all.len());
+        }
+    }
+
+    proptest! {
+        #![proptest_config(ProptestConfig::with_cases(64))]
+
+        #[test]
+        fn a_sorted_set_is_as_its_members_sorted_and_what_shares_it_stays(steps in steps()) {
+            let (mut set, mut model) = (SortedSet::default(), Model::new());
+            let mut shared = Vec::new();
+            for step in steps {
+                match step {
+                    Step::Insert { first, count, score, is_spread } => {
+                        for number in first..first + count {
+                            let more = if is_spread { f64::from(number % 97) / 8.0 } else { 0.0 };
+                            let score = f64::from(score) + more;
+                            let old = model.insert(name(number), score);
+                            prop_assert_eq!(set.insert(&name(number), score), old);
+                        }
+                    }
+                    Step::Remove { first, count } => for number in first..first + count {
+                        prop_assert_eq!(set.remove(&name(number)), model.remove(&name(number)));
+                    },
+                    Step::RemoveRank(rank, count) => {
+                        let mut all = in_order(&model);
+                        for _ in 0..count {
+                            let rank = rank.index(all.len() + 1);
+                            let removed = (rank < all.len()).then(|| all.remove(rank));
+                            if let Some((member, _)) = &removed {
+                                model.remove(&member[..]);
+                            }
+                            prop_assert_eq!(set.remove_rank(rank), removed);
+                        }
+                    }
+                    Step::Share => shared.push((set.clone(), model.clone())),
+                }
+                check(&set, &model);
+            }
+            for (set, model) in shared {
+                check(&set, &model);
+            }
+        }
+
+        #[test]
+        fn a_query_gives_what_a_filter_of_all_gives(
+            scores in prop::collection::vec(0..9_i32, 0..40),
+            (low, high, offset) in (-1..10_i32, -1..10_i32, 0..12_u64),
+            limit in prop::option::of(0..12_u64), is_reversed: bool, is_open: bool,
+        ) {
+            let mut set = SortedSet::default();
+            for (number, score) in (10..).zip(&scores) {
+                set.insert(&name(number), f64::from(*score));
+            }
+            let set = Arc::new(set);
+            let bound = |end| if is_open { Bound::Excluded(end) } else { Bound::Included(end) };
+            let span = Span::Scores(bound(f64::from(low)), bound(f64::from(high)));
+            let mut all: Vec<_> = Walk::new(set.clone(), 0..set.len(), false).collect();
+            all.retain(|(_, score)| {
+                let (low, high) = (f64::from(low), f64::from(high));
+                if is_open { low < *score && *score < high } else { low <= *score && *score <= high }
+            });
+            if is_reversed {
+                all.reverse();
+            }
+            let (passed, most) = (offset, limit.unwrap_or(u64::MAX));
+            let most = usize::try_from(most).unwrap_or(usize::MAX);
+            let wanted = all.into_iter().skip(usize::try_from(passed).unwrap()).take(most);
+            let ranks = set.asked(&Query { span, is_reversed, offset, limit });
+            prop_assert!(Walk::new(set, ranks, is_reversed).eq(wanted));
+        }
+    }
+
+    #[test]
+    fn ranks_count_from_both_ends() {
+        for (first, last, expected) in [
+            (0, -1, 0..5),
+            (1, 2, 1..3),
+            (-2, -1, 3..5),
+            (-9, 1, 0..2),
+            (4, 9, 4..5),
+            (5, 9, 0..0),
+            (3, 2, 0..0),
+            (0, -6, 0..0),
+            (0, -5, 0..1),
+            (i64::MIN, i64::MAX, 0..5),
+        ] {
+            assert_eq!(ranks_between(first, last, 5), expected, "{first} {last}");
+        }
+    }
+}

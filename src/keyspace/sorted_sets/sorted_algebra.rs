@@ -1,0 +1,222 @@
+//! What commands over several sorted sets do: intersection, union, difference.
+//!
+//! Owns the combining; what the commands are stands in `command/sorted_algebra.rs`. Invariant: every key's type is looked at
+//! before anything is answered.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::members::{SortedSet, Walk};
+use super::sorted_set::show;
+use crate::command::set_algebra::Combination;
+use crate::command::sorted_algebra::{Aggregate, Combined, SortedAlgebraCommand};
+use crate::command::{Error, Reply};
+use crate::keyspace::What;
+use crate::keyspace::answer::Gathering;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::records::value::{Set, Value};
+
+/// A set that is combined with others, and what its scores are multiplied with.
+struct Source {
+    set: Members,
+    weight: f64,
+}
+
+/// A sorted set, or a plain one, whose members all have the score 1.
+enum Members {
+    Sorted(Arc<SortedSet>),
+    Plain(Arc<Set>),
+}
+
+/// A member that was looked at, with its score, if it belongs to the result.
+type Found = Option<(Bytes, f64)>;
+
+impl Source {
+    fn len(&self) -> usize {
+        match &self.set {
+            Members::Sorted(set) => set.len(),
+            Members::Plain(set) => set.len(),
+        }
+    }
+
+    /// The member at a place, with its weighted score.
+    fn at(&self, place: usize) -> Found {
+        let (member, score) = match &self.set {
+            Members::Sorted(set) => {
+                set.at(place).map(|(member, score)| (Bytes::copy_from_slice(member), score))?
+            }
+            Members::Plain(set) => (set.at(place)?, 1.0),
+        };
+        Some((member, self.weigh(score)))
+    }
+
+    fn score(&self, member: &[u8]) -> Option<f64> {
+        let score = match &self.set {
+            Members::Sorted(set) => set.score(member)?,
+            Members::Plain(set) => set.contains(member).then_some(1.0)?,
+        };
+        Some(self.weigh(score))
+    }
+
+    fn weigh(&self, score: f64) -> f64 {
+        number(score * self.weight)
+    }
+
+    fn members(self) -> impl Iterator<Item = (Bytes, f64)> + Send {
+        (0..self.len()).map_while(move |place| self.at(place))
+    }
+}
+
+/// What is no number counts as 0, as in Redis: infinity times 0, and infinity less infinity.
+const fn number(score: f64) -> f64 {
+    if score.is_nan() { 0.0 } else { score }
+}
+
+impl Aggregate {
+    fn of(self, one: f64, other: f64) -> f64 {
+        match self {
+            Self::Sum => number(one + other),
+            Self::Lowest => one.min(other),
+            Self::Highest => one.max(other),
+        }
+    }
+}
+
+impl Reader<'_> {
+    /// The answer to a command that stores nothing.
+    pub(crate) fn gather_sorted_algebra(
+        &self,
+        command: &SortedAlgebraCommand,
+    ) -> Option<Result<Gathering, Error>> {
+        match command {
+            SortedAlgebraCommand::Combine { combined, with_scores } => Some(
+                self.sorted_combination(combined)
+                    .map(|members| show(in_order(members, combined.aggregate), *with_scores))
+                    .map(|gathering| gathering.weighing(combined.keys.len())),
+            ),
+            SortedAlgebraCommand::CountIntersection { keys, limit } => {
+                Some(self.count_sorted_intersection(keys, *limit))
+            }
+            SortedAlgebraCommand::Store { .. } => None,
+        }
+    }
+
+    fn count_sorted_intersection(
+        &self,
+        keys: &[Bytes],
+        limit: Option<u64>,
+    ) -> Result<Gathering, Error> {
+        let (how, aggregate) = (Combination::Intersection, Aggregate::Sum);
+        let combined = Combined { how, keys: keys.to_vec(), weights: Vec::new(), aggregate };
+        let mut left = limit.unwrap_or(u64::MAX);
+        let members = self.sorted_combination(&combined)?.map_while(move |found| {
+            let is_enough = left == 0;
+            left = left.saturating_sub(u64::from(found.is_some()));
+            (!is_enough).then(|| found.map(|(member, _)| Reply::Bulk(member)))
+        });
+        let count = |members: Vec<Reply>| Reply::count(members.len());
+        Ok(Gathering::new(count, members).weighing(keys.len()))
+    }
+
+    /// All members that a combination looks at. Those of a union may come again, each time with the score in one set.
+    fn sorted_combination(
+        &self,
+        combined: &Combined,
+    ) -> Result<Box<dyn Iterator<Item = Found> + Send>, Error> {
+        let Combined { how, keys, weights, aggregate } = combined;
+        let weights = weights.iter().copied().chain(std::iter::repeat(1.0));
+        let sources = keys.iter().zip(weights).map(|(key, weight)| {
+            let set = match self.record(key).map(|record| &record.value) {
+                None => return Ok(None),
+                Some(Value::Sorted(set)) => Members::Sorted(Arc::clone(set)),
+                Some(Value::Set(set)) => Members::Plain(Arc::clone(set)),
+                Some(Value::String(_) | Value::Hash(_) | Value::List(_) | Value::Stream(_)) => {
+                    return Err(Error::WrongType);
+                }
+            };
+            Ok(Some(Source { set, weight }))
+        });
+        let mut sources = sources.collect::<Result<Vec<_>, _>>()?;
+        if *how != Combination::Difference {
+            // As in Redis, so that sums of fractions come out the same.
+            sources.sort_by_key(|source| source.as_ref().map_or(0, Source::len));
+        }
+        let aggregate = *aggregate;
+        Ok(match how {
+            Combination::Union => {
+                Box::new(sources.into_iter().flatten().flat_map(Source::members).map(Some))
+            }
+            Combination::Intersection => {
+                let sources: Option<Vec<_>> = sources.into_iter().collect();
+                let mut sources = sources.unwrap_or_default().into_iter();
+                let smallest = sources.next().into_iter().flat_map(Source::members);
+                Box::new(smallest.map(move |(member, score)| {
+                    let mut scores = sources.as_slice().iter().map(|source| source.score(&member));
+                    let score =
+                        scores.try_fold(score, |sum, score| Some(aggregate.of(sum, score?)));
+                    score.map(|score| (member, score))
+                }))
+            }
+            Combination::Difference => {
+                let mut sources = sources.into_iter();
+                let first = sources.next().flatten().into_iter().flat_map(Source::members);
+                let others: Vec<_> = sources.flatten().collect();
+                Box::new(first.map(move |(member, score)| {
+                    let is_alone = others.iter().all(|source| source.score(&member).is_none());
+                    is_alone.then_some((member, score))
+                }))
+            }
+        })
+    }
+}
+
+/// Gathers members and then gives them in their order, which only the whole result knows.
+fn in_order(
+    mut members: Box<dyn Iterator<Item = Found> + Send>,
+    aggregate: Aggregate,
+) -> impl Iterator<Item = Found> + Send {
+    let (mut result, mut walk) = (SortedSet::default(), None);
+    std::iter::from_fn(move || {
+        if let Some(walk) = &mut walk {
+            return Iterator::next(walk).map(Some);
+        }
+        match members.next() {
+            Some(found) => add(&mut result, found, aggregate),
+            None => {
+                let all = 0..result.len();
+                walk = Some(Walk::new(Arc::new(std::mem::take(&mut result)), all, false));
+            }
+        }
+        Some(None)
+    })
+}
+
+fn add(result: &mut SortedSet, found: Found, aggregate: Aggregate) {
+    if let Some((member, score)) = found {
+        let old = result.score(&member);
+        result.insert(&member, old.map_or(score, |old| aggregate.of(old, score)));
+    }
+}
+
+impl Writer<'_> {
+    pub(crate) fn sorted_algebra(
+        &mut self,
+        command: &SortedAlgebraCommand,
+    ) -> Result<Reply, Error> {
+        let SortedAlgebraCommand::Store { destination, combined } = command else {
+            let gathering = self.reader().gather_sorted_algebra(command);
+            return Ok(gathering.expect("only a store is not gathered")?.reply());
+        };
+        let mut result = SortedSet::default();
+        for found in self.reader().sorted_combination(combined)? {
+            add(&mut result, found, combined.aggregate);
+        }
+        let what = match combined.how {
+            Combination::Intersection => What::StoreSortedIntersection,
+            Combination::Union => What::StoreSortedUnion,
+            Combination::Difference => What::StoreSortedDifference,
+        };
+        Ok(self.sorted_store(destination, result, what))
+    }
+}

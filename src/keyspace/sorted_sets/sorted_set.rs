@@ -1,0 +1,405 @@
+//! What commands on one sorted set do.
+//!
+//! Owns their half of `apply` and `read`; what the commands are stands in `command/sorted_set.rs`, how members are kept in
+//! `members.rs`. Invariant: a command that would change nothing does not touch the sorted set, so that one shared with a snapshot
+//! is not copied for it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::members::{SortedSet, Walk};
+use crate::codec::double;
+use crate::command::scan::Page;
+use crate::command::sorted_set::{Condition, Query, Side, Span};
+use crate::command::{Error, Reply, SortedSetCommand};
+use crate::keyspace::What;
+use crate::keyspace::answer::Gathering;
+use crate::keyspace::collections::{sample, walk};
+use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::keyspace::records::value::Collection;
+
+impl Reader<'_> {
+    pub(crate) fn sorted_set(&self, command: &SortedSetCommand) -> Result<Reply, Error> {
+        match command {
+            SortedSetCommand::Score { key, member } => {
+                let set = self.collection::<SortedSet>(key)?;
+                Ok(score_or_nil(set.and_then(|set| set.score(member))))
+            }
+            SortedSetCommand::ScoreEach { key, members } => {
+                let set = self.collection::<SortedSet>(key)?;
+                let score = |member: &Bytes| set.and_then(|set| set.score(member));
+                Ok(Reply::Array(members.iter().map(score).map(score_or_nil).collect()))
+            }
+            SortedSetCommand::Length { key } => {
+                Ok(Reply::count(self.collection::<SortedSet>(key)?.map_or(0, SortedSet::len)))
+            }
+            SortedSetCommand::Count { key, span } => {
+                let set = self.collection::<SortedSet>(key)?;
+                Ok(Reply::count(set.map_or(0, |set| set.ranks(span).len())))
+            }
+            SortedSetCommand::Rank { key, member, is_reversed, with_score } => {
+                self.sorted_rank(key, member, *is_reversed, *with_score)
+            }
+            SortedSetCommand::Random { key, count: None, .. } => {
+                let set = self.collection::<SortedSet>(key)?;
+                let member = set.and_then(|set| set.at(self.random().below(set.len())));
+                Ok(Reply::bulk_or_nil(member.map(|(member, _)| Bytes::copy_from_slice(member))))
+            }
+            SortedSetCommand::Range { .. }
+            | SortedSetCommand::Random { count: Some(_), .. }
+            | SortedSetCommand::Scan { .. }
+            | SortedSetCommand::Algebra(_) => {
+                let gathering = self.gather_sorted_set(command);
+                Ok(gathering.expect("these are gathered, unless they write")?.reply())
+            }
+            SortedSetCommand::Add { .. }
+            | SortedSetCommand::Increment { .. }
+            | SortedSetCommand::Remove { .. }
+            | SortedSetCommand::RemoveSpan { .. }
+            | SortedSetCommand::Pop { .. }
+            | SortedSetCommand::PopFirst { .. }
+            | SortedSetCommand::StoreRange { .. } => {
+                unreachable!("a write does not reach the reader")
+            }
+        }
+    }
+
+    /// The answer to a command with as many elements as the client likes.
+    pub(crate) fn gather_sorted_set(
+        &self,
+        command: &SortedSetCommand,
+    ) -> Option<Result<Gathering, Error>> {
+        if let SortedSetCommand::Range { key, query, with_scores } = command {
+            Some(self.sorted_range(key, query).map(|walk| show(walk.map(Some), *with_scores)))
+        } else if let SortedSetCommand::Random { key, count: Some(count), with_scores } = command {
+            Some(self.sorted_sample(key, *count, *with_scores))
+        } else if let SortedSetCommand::Scan { key, page } = command {
+            Some(self.sorted_scan(key, page))
+        } else if let SortedSetCommand::Algebra(command) = command {
+            self.gather_sorted_algebra(command)
+        } else {
+            None
+        }
+    }
+
+    fn sorted_rank(
+        &self,
+        key: &Bytes,
+        member: &Bytes,
+        is_reversed: bool,
+        with_score: bool,
+    ) -> Result<Reply, Error> {
+        let set = self.collection::<SortedSet>(key)?;
+        let found = set.and_then(|set| {
+            let rank = set.rank(member)?;
+            let rank = if is_reversed { set.len() - 1 - rank } else { rank };
+            Some((Reply::count(rank), Reply::Double(set.score(member)?)))
+        });
+        Ok(match (found, with_score) {
+            (Some((rank, score)), true) => Reply::Array(vec![rank, score]),
+            (Some((rank, _)), false) => rank,
+            (None, true) => Reply::NilArray,
+            (None, false) => Reply::Nil,
+        })
+    }
+
+    fn sorted_range(&self, key: &Bytes, query: &Query) -> Result<Walk, Error> {
+        let set = self.shared::<SortedSet>(key)?.cloned().unwrap_or_default();
+        let ranks = set.asked(query);
+        Ok(Walk::new(set, ranks, query.is_reversed))
+    }
+
+    fn sorted_sample(
+        &self,
+        key: &Bytes,
+        count: i64,
+        with_scores: bool,
+    ) -> Result<Gathering, Error> {
+        let shape = if with_scores { Reply::Pairs } else { Reply::Array };
+        let set = self.shared::<SortedSet>(key)?.cloned().unwrap_or_default();
+        let (random, len, wanted) = (self.random(), set.len(), count.unsigned_abs());
+        let show = move |place| {
+            let (member, score) = set.at(place).unzip();
+            let score = score.filter(|_| with_scores).map(Reply::Double);
+            [member.map(|member| Reply::Bulk(Bytes::copy_from_slice(member))), score]
+        };
+        Ok(if count < 0 && len > 0 {
+            Gathering::new(shape, sample::repeated(random, len, wanted, show))
+        } else {
+            Gathering::new(shape, sample::distinct(random, len, wanted).flat_map(show))
+        })
+    }
+
+    fn sorted_scan(&self, key: &Bytes, page: &Page) -> Result<Gathering, Error> {
+        let set = self.shared::<SortedSet>(key)?.cloned().unwrap_or_default();
+        let len = set.len();
+        let pair = move |place| {
+            let (member, score) = set.at(place)?;
+            Some([Bytes::copy_from_slice(member), Bytes::from(double::text(score))])
+        };
+        Ok(walk::walk(page, len, len <= walk::ONE_PAGE_MAX, pair))
+    }
+}
+
+fn score_or_nil(score: Option<f64>) -> Reply {
+    score.map_or(Reply::Nil, Reply::Double)
+}
+
+/// An answer of members, or of members with their scores. What is `None` was looked at and does not belong to it.
+pub(crate) fn show(
+    members: impl Iterator<Item = Option<(Bytes, f64)>> + Send + 'static,
+    with_scores: bool,
+) -> Gathering {
+    if with_scores {
+        let pairs = members.flat_map(|found| match found {
+            Some((member, score)) => [Some(Reply::Bulk(member)), Some(Reply::Double(score))],
+            None => [None, None],
+        });
+        return Gathering::new(Reply::Pairs, pairs);
+    }
+    let members = members.map(|found| found.map(|(member, _)| Reply::Bulk(member)));
+    Gathering::new(Reply::Array, members)
+}
+
+impl Condition {
+    /// Tells whether a member whose score was `old`, if it is there, may get this one.
+    fn allows(self, old: Option<f64>, score: f64) -> bool {
+        let is_right = |old: f64| match self.is_greater {
+            Some(true) => score > old || score.is_nan(),
+            Some(false) => score < old || score.is_nan(),
+            None => true,
+        };
+        self.is_there.is_none_or(|there| there == old.is_some()) && old.is_none_or(is_right)
+    }
+}
+
+impl Writer<'_> {
+    pub(crate) fn sorted_set(&mut self, command: &SortedSetCommand) -> Result<Reply, Error> {
+        match command {
+            SortedSetCommand::Add { key, members, condition, count_changed } => {
+                let (added, changed) = self.sorted_add(key, members, *condition)?;
+                Ok(Reply::count(if *count_changed { added + changed } else { added }))
+            }
+            SortedSetCommand::Increment { key, member, increment, condition } => {
+                self.sorted_increment(key, member, *increment, *condition)
+            }
+            SortedSetCommand::Remove { key, members } => self.sorted_remove(key, members),
+            SortedSetCommand::RemoveSpan { key, span } => self.sorted_remove_span(key, span),
+            SortedSetCommand::Pop { key, side, count } => {
+                let taken = self.sorted_pop(key, *side, count.unwrap_or(1))?;
+                let words = taken.into_iter().flat_map(|(member, score)| pair(member, score));
+                let shape = if count.is_some() { Reply::Pairs } else { Reply::Array };
+                Ok(shape(words.collect()))
+            }
+            SortedSetCommand::PopFirst { keys, side, count } => {
+                Ok(self.sorted_pop_first(keys, *side, Some(*count))?.unwrap_or(Reply::NilArray))
+            }
+            SortedSetCommand::StoreRange { destination, source, query } => {
+                let mut part = SortedSet::default();
+                for (member, score) in self.reader().sorted_range(source, query)? {
+                    part.insert(&member, score);
+                }
+                Ok(self.sorted_store(destination, part, What::StoreRange))
+            }
+            SortedSetCommand::Algebra(command) => self.sorted_algebra(command),
+            SortedSetCommand::Score { .. }
+            | SortedSetCommand::ScoreEach { .. }
+            | SortedSetCommand::Length { .. }
+            | SortedSetCommand::Count { .. }
+            | SortedSetCommand::Rank { .. }
+            | SortedSetCommand::Range { .. }
+            | SortedSetCommand::Random { .. }
+            | SortedSetCommand::Scan { .. } => self.reader().sorted_set(command),
+        }
+    }
+
+    /// Gives members their scores; tells how many are new, and how many had another score.
+    pub(crate) fn sorted_add(
+        &mut self,
+        key: &Bytes,
+        members: &[(f64, Bytes)],
+        condition: Condition,
+    ) -> Result<(usize, usize), Error> {
+        let there = self.reader().collection::<SortedSet>(key)?;
+        if members.iter().any(|(score, _)| score.is_nan()) {
+            return Err(not_a_number());
+        }
+        let old = |member: &Bytes| there.and_then(|set| set.score(member));
+        let allowed =
+            members.iter().filter(|(score, member)| condition.allows(old(member), *score));
+        let mut written = Vec::new();
+        if !self.is_plain() {
+            let is_new = |(_, member): &(f64, Bytes)| (member.clone(), old(member).is_none());
+            written.extend(allowed.clone().map(is_new));
+        }
+        let (mut added, mut changed) = (0, 0);
+        if allowed.clone().any(|(score, member)| old(member) != Some(*score)) {
+            self.edit(key, Missing::Create, Some(What::AddScored), |set: &mut SortedSet| {
+                for (score, member) in members {
+                    if condition == Condition::default()
+                        || condition.allows(set.score(member), *score)
+                    {
+                        match set.insert(member, *score) {
+                            None => added += 1,
+                            Some(old) => changed += usize::from(old != *score),
+                        }
+                    }
+                }
+                Ok(((), Change::Changed))
+            })?;
+        }
+        for (member, is_new) in written {
+            self.bind_member(key, &member, is_new);
+        }
+        Ok((added, changed))
+    }
+
+    fn sorted_increment(
+        &mut self,
+        key: &Bytes,
+        member: &Bytes,
+        increment: f64,
+        condition: Condition,
+    ) -> Result<Reply, Error> {
+        let there = self.reader().collection::<SortedSet>(key)?;
+        let old = there.and_then(|set| set.score(member));
+        let sum = old.map_or(increment, |old| old + increment);
+        if !condition.allows(old, sum) {
+            return Ok(Reply::Nil);
+        }
+        if sum.is_nan() {
+            return Err(not_a_number());
+        }
+        if old != Some(sum) {
+            let what = Some(What::IncrementScore);
+            self.edit(key, Missing::Create, what, |set: &mut SortedSet| {
+                set.insert(member, sum);
+                Ok(((), Change::Changed))
+            })?;
+        }
+        self.bind_member(key, member, old.is_none());
+        Ok(Reply::Double(sum))
+    }
+
+    fn sorted_remove(&mut self, key: &Bytes, members: &[Bytes]) -> Result<Reply, Error> {
+        let there = self.reader().collection::<SortedSet>(key)?;
+        if !there.is_some_and(|set| members.iter().any(|member| set.score(member).is_some())) {
+            return Ok(Reply::Integer(0));
+        }
+        let what = Some(What::RemoveScored);
+        let removed = self.edit(key, Missing::Leave, what, |set: &mut SortedSet| {
+            let removed = members.iter().filter(|member| set.remove(member).is_some()).count();
+            Ok((removed, Change::Changed))
+        })?;
+        members.iter().for_each(|member| self.unbind(key, member));
+        Ok(Reply::count(removed.unwrap_or(0)))
+    }
+
+    fn sorted_remove_span(&mut self, key: &Bytes, span: &Span) -> Result<Reply, Error> {
+        let what = match span {
+            Span::Ranks(..) => What::RemoveRanks,
+            Span::Scores(..) => What::RemoveScores,
+            Span::Members(..) => What::RemoveNames,
+        };
+        let set = self.reader().collection::<SortedSet>(key)?;
+        let ranks = set.map_or(0..0, |set| set.ranks(span));
+        Ok(Reply::count(self.sorted_take(key, ranks, what)?.len()))
+    }
+
+    /// Takes the members at some ranks out and gives them in their order.
+    fn sorted_take(
+        &mut self,
+        key: &Bytes,
+        ranks: std::ops::Range<usize>,
+        what: What,
+    ) -> Result<Vec<(Bytes, f64)>, Error> {
+        let Some(set) = self.reader().shared::<SortedSet>(key)?.filter(|_| !ranks.is_empty())
+        else {
+            return Ok(Vec::new());
+        };
+        if ranks.len() == set.len() {
+            let all = Walk::new(Arc::clone(set), ranks, false).collect();
+            self.note(key, what);
+            self.delete(key);
+            return Ok(all);
+        }
+        let taken = self.edit(key, Missing::Leave, Some(what), |set: &mut SortedSet| {
+            let first = ranks.start;
+            Ok((ranks.filter_map(|_| set.remove_rank(first)).collect::<Vec<_>>(), Change::Changed))
+        })?;
+        let taken = taken.unwrap_or_default();
+        taken.iter().for_each(|(member, _)| self.unbind(key, member));
+        Ok(taken)
+    }
+
+    /// Takes the members with the lowest or the highest scores out, that one first.
+    fn sorted_pop(
+        &mut self,
+        key: &Bytes,
+        side: Side,
+        count: u64,
+    ) -> Result<Vec<(Bytes, f64)>, Error> {
+        let len = self.reader().collection::<SortedSet>(key)?.map_or(0, SortedSet::len);
+        let count = usize::try_from(count).unwrap_or(usize::MAX).min(len);
+        match side {
+            Side::Lowest => self.sorted_take(key, 0..count, What::PopLowest),
+            Side::Highest => {
+                let mut taken = self.sorted_take(key, len - count..len, What::PopHighest)?;
+                taken.reverse();
+                Ok(taken)
+            }
+        }
+    }
+
+    /// Takes members off the first sorted set that there is; gives its key with them, in pairs if there is a count.
+    pub(crate) fn sorted_pop_first(
+        &mut self,
+        keys: &[Bytes],
+        side: Side,
+        count: Option<u64>,
+    ) -> Result<Option<Reply>, Error> {
+        for key in keys {
+            if self.reader().collection::<SortedSet>(key)?.is_some() {
+                let taken = self.sorted_pop(key, side, count.unwrap_or(1))?;
+                let pairs = taken.into_iter().map(|(member, score)| pair(member, score));
+                let key = Reply::Bulk(key.clone());
+                return Ok(Some(Reply::Array(match count {
+                    Some(_) => {
+                        vec![
+                            key,
+                            Reply::Array(pairs.map(|pair| Reply::Array(pair.into())).collect()),
+                        ]
+                    }
+                    None => std::iter::once(key).chain(pairs.flatten()).collect(),
+                })));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Puts a sorted set behind a key, or removes the key if it has no members; replies how many there are.
+    pub(crate) fn sorted_store(&mut self, key: &Bytes, set: SortedSet, what: What) -> Reply {
+        let count = Reply::count(set.len());
+        if set.is_empty() {
+            self.delete(key);
+        } else {
+            let value = set.into_value();
+            if let Err(error) = self.check_value(key, &value) {
+                return error.into();
+            }
+            self.put(key, value, None);
+            self.note(key, what);
+            self.bind_all(key);
+        }
+        count
+    }
+}
+
+fn pair(member: Bytes, score: f64) -> [Reply; 2] {
+    [Reply::Bulk(member), Reply::Double(score)]
+}
+
+const fn not_a_number() -> Error {
+    Error::text("ERR resulting score is not a number (NaN)")
+}

@@ -1,0 +1,180 @@
+//! How pending entries go to another consumer: XCLAIM, XAUTOCLAIM.
+//!
+//! Owns the conditions under which one does. Invariant: an entry that the stream does not have any more is let go, whoever had it.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::entries::Stream;
+use super::group::{Group, Pending};
+use super::read_group::enter;
+use super::stream_group::{Asked, no_group};
+use crate::command::stream_group::Given;
+use crate::command::{Error, GroupCommand, Reply, StreamId};
+use crate::keyspace::records::access::Writer;
+use crate::time::{Timestamp, UnixOffset};
+
+/// How many pending entries XAUTOCLAIM looks at for each that it may give. Source: Redis 7.2, `attempts_factor`.
+const LOOKS: u64 = 10;
+
+/// What is to be done with entries that are pending.
+struct Claim<'a> {
+    consumer: &'a Bytes,
+    idle_min: Duration,
+    given: Timestamp,
+    deliveries: Option<u64>,
+    is_forced: bool,
+    only_ids: bool,
+    now: Timestamp,
+}
+
+/// What became of one of them.
+enum Claimed {
+    /// The consumer has it; this is what it is told.
+    Given(Reply),
+    /// It is pending no longer, because the stream does not have it any more.
+    Gone,
+    /// Nothing was done.
+    Left,
+}
+
+impl Claim<'_> {
+    /// The consumer's number; it is let in if it is not there.
+    fn enter(&self, group: &mut Group) -> (u64, bool) {
+        enter(group, self.consumer, self.now)
+    }
+
+    fn take(&self, stream: &Stream, group: &mut Group, consumer: u64, id: StreamId) -> Claimed {
+        let pending = group.get(id);
+        if !stream.contains(id) {
+            group.remove(id);
+            return if pending.is_some() { Claimed::Gone } else { Claimed::Left };
+        }
+        let is_idle = pending.is_none_or(|pending| self.now.since(pending.given) >= self.idle_min);
+        if !is_idle || (pending.is_none() && !self.is_forced) {
+            return Claimed::Left;
+        }
+        let before = pending.map_or(1, |pending| pending.deliveries);
+        let more = u64::from(!self.only_ids);
+        let deliveries = self.deliveries.unwrap_or_else(|| before.saturating_add(more));
+        group.put(Pending { id, consumer, given: self.given, deliveries });
+        if let Some(consumer) = group.consumer_mut(consumer) {
+            consumer.active = Some(self.now);
+        }
+        let entry = if self.only_ids { None } else { stream.get(id) };
+        Claimed::Given(entry.unwrap_or_else(|| id.into()))
+    }
+}
+
+/// When an entry counts as given. What cannot be is now, as with Redis.
+fn given_at(given: Given, now: Timestamp, offset: UnixOffset) -> Timestamp {
+    let at = match given {
+        Given::Now => None,
+        Given::Ago(ago) => u64::try_from(ago).ok().and_then(|ago| now.as_millis().checked_sub(ago)),
+        Given::At(at) => {
+            let at = u64::try_from(at).ok();
+            at.map(|at| offset.to_steady(Timestamp::from_millis(at)).as_millis())
+        }
+    };
+    at.map_or(now, Timestamp::from_millis).min(now)
+}
+
+impl Writer<'_> {
+    pub(crate) fn stream_claim(&mut self, command: &GroupCommand) -> Result<Reply, Error> {
+        let now = self.keyspace.now;
+        if let GroupCommand::ClaimNext { key, group, consumer, idle_min, start, count, only_ids } =
+            command
+        {
+            let (idle_min, only_ids) = (*idle_min, *only_ids);
+            let (given, deliveries, is_forced) = (now, None, false);
+            let claim = Claim { consumer, idle_min, given, deliveries, is_forced, only_ids, now };
+            let claimed = self.group_claim_next(key, group, &claim, *start, *count)?;
+            self.bind_consumer(key, group, consumer);
+            return Ok(claimed);
+        }
+        let GroupCommand::Claim {
+            key,
+            group,
+            consumer,
+            idle_min,
+            ids,
+            given,
+            deliveries,
+            is_forced,
+            only_ids,
+            last,
+        } = command
+        else {
+            unreachable!("nothing else claims")
+        };
+        let offset = self.clocks().offset.unwrap_or_default();
+        let claim = Claim {
+            consumer,
+            idle_min: *idle_min,
+            given: given_at(*given, now, offset),
+            deliveries: *deliveries,
+            is_forced: *is_forced,
+            only_ids: *only_ids,
+            now,
+        };
+        let claimed = self.group_claim(key, group, &claim, ids, *last)?;
+        self.bind_consumer(key, group, consumer);
+        Ok(claimed)
+    }
+
+    fn group_claim(
+        &mut self,
+        key: &Bytes,
+        name: &Bytes,
+        claim: &Claim<'_>,
+        ids: &[StreamId],
+        last: StreamId,
+    ) -> Result<Reply, Error> {
+        let claimed = self.with_group(key, name, |stream, group| {
+            group.last = group.last.max(last);
+            let (consumer, is_new) = claim.enter(group);
+            let claimed = ids.iter().filter_map(|id| {
+                let claimed = claim.take(stream, group, consumer, *id);
+                if let Claimed::Given(reply) = claimed { Some(reply) } else { None }
+            });
+            (claimed.collect(), is_new)
+        })?;
+        let (claimed, is_new) = claimed.ok_or_else(|| no_group(Asked::Entries, key, name))?;
+        self.note_entered(key, is_new);
+        Ok(Reply::Array(claimed))
+    }
+
+    fn group_claim_next(
+        &mut self,
+        key: &Bytes,
+        name: &Bytes,
+        claim: &Claim<'_>,
+        start: StreamId,
+        count: u64,
+    ) -> Result<Reply, Error> {
+        let claimed = self.with_group(key, name, |stream, group| {
+            let (consumer, is_new) = claim.enter(group);
+            let (mut claimed, mut gone) = (Vec::new(), Vec::new());
+            let (mut next, mut left) = (Some(start), count);
+            for _ in 0..count.saturating_mul(LOOKS) {
+                let pending = next.and_then(|next| group.pending(next).next());
+                let Some(Pending { id, .. }) = pending.filter(|_| left > 0) else { break };
+                next = id.next();
+                match claim.take(stream, group, consumer, id) {
+                    Claimed::Given(reply) => claimed.push(reply),
+                    Claimed::Gone => gone.push(id.into()),
+                    Claimed::Left => continue,
+                }
+                left -= 1;
+            }
+            let next = next.and_then(|next| group.pending(next).next());
+            let next = next.map_or(StreamId::MIN, |pending| pending.id);
+            let parts = vec![next.into(), Reply::Array(claimed), Reply::Array(gone)];
+            (Reply::Array(parts), is_new)
+        })?;
+        let (reply, is_new) = claimed.ok_or_else(|| no_group(Asked::Entries, key, name))?;
+        self.note_entered(key, is_new);
+        Ok(reply)
+    }
+}

@@ -1,0 +1,87 @@
+//! How much work a command on streams is, told before it is applied.
+//!
+//! Owns the estimates that `cost/effort.rs` asks for. Invariant: as there.
+
+use bytes::Bytes;
+
+use super::entries::Stream;
+use super::stream::most;
+use crate::command::stream::After;
+use crate::command::stream_group::GroupRead;
+use crate::command::{GroupCommand, StreamCommand, StreamId};
+use crate::keyspace::answer::ELEMENTS_MAX;
+use crate::keyspace::cost::effort::COMPARED;
+use crate::keyspace::records::access::Reader;
+
+impl Reader<'_> {
+    pub(crate) fn effort_of_stream(&self, command: &StreamCommand) -> usize {
+        let stream = |key: &Bytes| self.collection::<Stream>(key).ok().flatten();
+        match command {
+            StreamCommand::Add { key, trim: Some(trim), .. }
+            | StreamCommand::Trim { key, trim } => {
+                let gone = stream(key).map_or(0, |stream| stream.count_trimmed(*trim));
+                (gone / COMPARED).saturating_add(1)
+            }
+            StreamCommand::Delete { ids, .. } => ids.len(),
+            StreamCommand::Range { key, start, end, count, .. } => {
+                let wanted = most(count.unwrap_or(0));
+                stream(key).map_or(1, |stream| stream.count_about(*start, *end, wanted))
+            }
+            StreamCommand::Read { streams, count, .. } => {
+                let behind = |(key, after): &(Bytes, After)| match (stream(key), after) {
+                    (Some(stream), After::Id(id)) => {
+                        stream.count_about(*id, StreamId::MAX, most(*count))
+                    }
+                    (None, _) | (_, After::Last) => 1,
+                };
+                let some = streams.iter().map(|one| behind(one).min(most(*count)));
+                some.fold(0, usize::saturating_add)
+            }
+            StreamCommand::Add { .. }
+            | StreamCommand::SetId { .. }
+            | StreamCommand::Length { .. } => 1,
+            StreamCommand::Group(command) => self.effort_of_group(command),
+        }
+    }
+
+    fn effort_of_group(&self, command: &GroupCommand) -> usize {
+        match command {
+            GroupCommand::Read(read) => self.effort_of_group_read(read),
+            GroupCommand::Acknowledge { ids, .. } | GroupCommand::Claim { ids, .. } => ids.len(),
+            GroupCommand::ClaimNext { key, group, count, .. } => {
+                let group = self.group(key, group).ok().flatten();
+                group.map_or(1, |group| group.len()).min(most(*count))
+            }
+            GroupCommand::Pending { query, .. } => {
+                let count = query.as_ref().map_or(1, |query| query.count);
+                usize::try_from(count).unwrap_or(usize::MAX).min(ELEMENTS_MAX)
+            }
+            GroupCommand::Stream { key, full: Some(_) }
+            | GroupCommand::DeleteConsumer { key, .. } => self.size(key),
+            GroupCommand::Create { .. }
+            | GroupCommand::SetId { .. }
+            | GroupCommand::Destroy { .. }
+            | GroupCommand::CreateConsumer { .. }
+            | GroupCommand::Stream { full: None, .. }
+            | GroupCommand::Groups { .. }
+            | GroupCommand::Consumers { .. }
+            | GroupCommand::Help { .. } => 1,
+        }
+    }
+
+    pub(crate) fn effort_of_group_read(&self, read: &GroupRead) -> usize {
+        let wanted = most(read.count);
+        let some = read.keys.iter().zip(&read.after).map(|(key, after)| {
+            let stream = self.collection::<Stream>(key).ok().flatten();
+            let group = stream.and_then(|stream| stream.groups.get(&read.group));
+            let behind = stream.zip(group);
+            behind.map_or(1, |(stream, group)| match after {
+                None => stream.count_about(group.last, StreamId::MAX, wanted),
+                Some(_) => {
+                    group.consumer(&read.consumer).map_or(1, |(_, one)| one.len()).min(wanted)
+                }
+            })
+        });
+        some.fold(0, usize::saturating_add)
+    }
+}

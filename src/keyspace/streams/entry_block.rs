@@ -1,0 +1,263 @@
+//! Some entries of a stream that follow each other, in as few bytes as possible.
+//!
+//! Owns how entries are written and found in a block. The fields of the first entry stand once, for all that have the same ones. What
+//! makes a stream of blocks stands in `entries.rs`. Invariant: the bytes are what this file has written, or what it has checked.
+//!
+//! ```text
+//! block    number of fields, those fields, entries
+//! entry    milliseconds behind the first ID of the block; number, behind the first ID's if those are 0;
+//!          bytes that follow; number of fields, or 0 for those of the block; then for each a field, unless it is of the block,
+//!          and its value
+//! text     its length, its bytes          numbers have seven bits in each byte, the lowest first
+//! ```
+
+use std::ops::Range;
+
+use bytes::Bytes;
+
+use crate::command::{Reply, StreamId};
+
+/// A block is full when it has had so many entries. Source: Redis 7.2, `stream-node-max-entries`.
+pub(crate) const ENTRIES_MAX: u32 = 100;
+
+/// A block takes no entry that would make it longer, unless it is the only one. Source: Redis 7.2, `stream-node-max-bytes`.
+const BYTES_MAX: usize = 4096;
+
+/// Entries that follow each other.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Block {
+    /// The ID of the first entry that it ever had.
+    pub(crate) first: StreamId,
+    /// How many entries it has ever had.
+    pub(crate) added: u32,
+    /// How many it has.
+    pub(crate) len: u32,
+    pub(crate) bytes: Vec<u8>,
+}
+
+/// Where an entry stands.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Place {
+    pub(crate) id: StreamId,
+    /// All of it.
+    whole: Range<usize>,
+    /// Where its fields begin.
+    fields: usize,
+}
+
+impl Block {
+    /// Makes a block with one entry.
+    pub(crate) fn new(id: StreamId, fields: &[(Bytes, Bytes)]) -> Self {
+        let mut bytes = Vec::new();
+        put_number(&mut bytes, fields.len() as u64);
+        fields.iter().for_each(|(field, _)| put_text(&mut bytes, field));
+        let mut block = Self { first: id, added: 0, len: 0, bytes };
+        block.push(id, fields);
+        block
+    }
+
+    /// Makes a block of what stood in a snapshot, unless it is none.
+    pub(crate) fn checked(first: StreamId, added: u32, bytes: Vec<u8>) -> Option<Self> {
+        let mut block = Self { first, added, len: 0, bytes };
+        let mut at = block.names()?.end;
+        let mut last = None;
+        while at < block.bytes.len() {
+            let place = block.place(at)?;
+            let fields = block.words(&place)?.filter(|word| word.is_some()).count();
+            let is_sound = fields > 0 && fields % 2 == 0 && last.is_none_or(|last| last < place.id);
+            if !is_sound || place.id < first || block.words(&place)?.any(|word| word.is_none()) {
+                return None;
+            }
+            (last, at) = (Some(place.id), place.whole.end);
+            block.len = block.len.checked_add(1)?;
+        }
+        (block.len > 0 && block.len <= added).then_some(block)
+    }
+
+    /// Tells whether an entry belongs into another block.
+    pub(crate) fn is_full_for(&self, fields: &[(Bytes, Bytes)]) -> bool {
+        let length = |(field, value): &(Bytes, Bytes)| field.len().saturating_add(value.len());
+        let more = fields.iter().map(length).fold(self.bytes.len(), usize::saturating_add);
+        self.added >= ENTRIES_MAX || more >= BYTES_MAX
+    }
+
+    /// Adds an entry behind all others.
+    pub(crate) fn push(&mut self, id: StreamId, fields: &[(Bytes, Bytes)]) {
+        let is_same = self.has_names(fields);
+        let length = |text: &Bytes| length_of(text.len() as u64) + text.len();
+        let names = |(field, _): &(Bytes, Bytes)| if is_same { 0 } else { length(field) };
+        let count = if is_same { 0 } else { fields.len() as u64 };
+        let words: usize = fields.iter().map(|pair| names(pair) + length(&pair.1)).sum();
+        let millis = id.millis.wrapping_sub(self.first.millis);
+        put_number(&mut self.bytes, millis);
+        put_number(
+            &mut self.bytes,
+            if millis == 0 { id.number - self.first.number } else { id.number },
+        );
+        put_number(&mut self.bytes, (length_of(count) + words) as u64);
+        put_number(&mut self.bytes, count);
+        for (field, value) in fields {
+            if !is_same {
+                put_text(&mut self.bytes, field);
+            }
+            put_text(&mut self.bytes, value);
+        }
+        self.added = self.added.saturating_add(1);
+        self.len = self.len.saturating_add(1);
+    }
+
+    /// Tells whether an entry has the fields of the block.
+    fn has_names(&self, fields: &[(Bytes, Bytes)]) -> bool {
+        let mut rest = Rest { bytes: &self.bytes, at: 0 };
+        rest.number() == Some(fields.len() as u64)
+            && fields.iter().all(|(field, _)| {
+                rest.text().and_then(|name| self.bytes.get(name)) == Some(&field[..])
+            })
+    }
+
+    /// Where the fields of the block stand, behind their number.
+    fn names(&self) -> Option<Range<usize>> {
+        let mut rest = Rest { bytes: &self.bytes, at: 0 };
+        let count = rest.number()?;
+        let start = rest.at;
+        for _ in 0..count {
+            rest.text()?;
+        }
+        Some(start..rest.at)
+    }
+
+    /// The entry that begins at some byte.
+    fn place(&self, start: usize) -> Option<Place> {
+        let mut rest = Rest { bytes: &self.bytes, at: start };
+        let (millis, number, length) = (rest.number()?, rest.number()?, rest.number()?);
+        let base = if millis == 0 { self.first.number } else { 0 };
+        let id = StreamId {
+            millis: self.first.millis.checked_add(millis)?,
+            number: base.checked_add(number)?,
+        };
+        let end = rest.at.checked_add(usize::try_from(length).ok()?)?;
+        (end <= self.bytes.len()).then_some(Place { id, whole: start..end, fields: rest.at })
+    }
+
+    /// All its entries.
+    pub(crate) fn places(&self) -> impl Iterator<Item = Place> {
+        let mut at = self.names().map_or(usize::MAX, |names| names.end);
+        std::iter::from_fn(move || {
+            let place = self.place(at)?;
+            at = place.whole.end;
+            Some(place)
+        })
+    }
+
+    /// The ID of its last entry.
+    pub(crate) fn last(&self) -> Option<StreamId> {
+        self.places().last().map(|place| place.id)
+    }
+
+    /// Removes an entry; tells whether it was there.
+    pub(crate) fn remove(&mut self, id: StreamId) -> bool {
+        let Some(place) = self.places().find(|place| place.id >= id).filter(|place| place.id == id)
+        else {
+            return false;
+        };
+        self.cut(place.whole, 1);
+        true
+    }
+
+    /// Removes the first entries, so many.
+    pub(crate) fn remove_first(&mut self, count: u32) {
+        let start = self.names().map_or(0, |names| names.end);
+        let last = usize::try_from(count).ok().and_then(|count| count.checked_sub(1));
+        if let Some(place) = last.and_then(|last| self.places().nth(last)) {
+            self.cut(start..place.whole.end, count);
+        }
+    }
+
+    fn cut(&mut self, part: Range<usize>, entries: u32) {
+        self.bytes.drain(part);
+        self.len = self.len.saturating_sub(entries);
+        if self.len == 0 {
+            self.bytes = Vec::new();
+        }
+    }
+
+    /// Where the words of an entry stand, fields and values in turn. None among them stands for damage.
+    fn words(&self, place: &Place) -> Option<impl Iterator<Item = Option<Range<usize>>>> {
+        let end = place.whole.end;
+        let mut rest = Rest { bytes: self.bytes.get(..end)?, at: place.fields };
+        let count = rest.number()?;
+        let mut names = Rest { bytes: &self.bytes, at: 0 };
+        let of_block = names.number()?;
+        let mut left = if count == 0 { of_block } else { count }.checked_mul(2)?;
+        let mut is_done = false;
+        Some(std::iter::from_fn(move || {
+            if left == 0 || is_done {
+                // Nothing stands behind the last value.
+                return (!std::mem::replace(&mut is_done, true) && rest.at != end).then_some(None);
+            }
+            left -= 1;
+            let is_name = left % 2 == 1;
+            let word = if count == 0 && is_name { names.text() } else { rest.text() };
+            is_done = word.is_none();
+            Some(word)
+        }))
+    }
+
+    /// An entry as it is replied: its ID, and its fields with their values. `text` gives those at some bytes.
+    pub(crate) fn show(&self, place: &Place, text: impl Fn(Range<usize>) -> Bytes) -> Reply {
+        let words = self.words(place).into_iter().flatten().flatten();
+        let words = words.map(|word| Reply::Bulk(text(word)));
+        Reply::Array(vec![place.id.into(), Reply::Array(words.collect())])
+    }
+}
+
+/// Reads bytes from the front.
+struct Rest<'a> {
+    bytes: &'a [u8],
+    at: usize,
+}
+
+impl Rest<'_> {
+    fn number(&mut self) -> Option<u64> {
+        let mut number = 0;
+        for place in 0..10 {
+            let byte = *self.bytes.get(self.at)?;
+            self.at += 1;
+            number |= u64::from(byte & 0x7f).checked_shl(place * 7)?;
+            if byte < 0x80 {
+                return Some(number);
+            }
+        }
+        None
+    }
+
+    fn text(&mut self) -> Option<Range<usize>> {
+        let length = usize::try_from(self.number()?).ok()?;
+        let end = self.at.checked_add(length)?;
+        let text = self.at..end;
+        self.at = end;
+        (end <= self.bytes.len()).then_some(text)
+    }
+}
+
+fn put_number(bytes: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        bytes.push(0x80 | low_bits(number));
+        number >>= 7;
+    }
+    bytes.push(low_bits(number));
+}
+
+fn low_bits(number: u64) -> u8 {
+    number.to_le_bytes()[0] & 0x7f
+}
+
+fn put_text(bytes: &mut Vec<u8>, text: &[u8]) {
+    put_number(bytes, text.len() as u64);
+    bytes.extend_from_slice(text);
+}
+
+/// How many bytes a number takes.
+fn length_of(number: u64) -> usize {
+    usize::try_from((64 - (number | 1).leading_zeros()).div_ceil(7)).unwrap_or(10)
+}

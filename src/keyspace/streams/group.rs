@@ -1,0 +1,248 @@
+//! A consumer group: how far it has read a stream, and which entries its consumers have not acknowledged.
+//!
+//! Owns the pending entries, in the order of their IDs for the group and for each consumer. Does not know the entries themselves.
+//! Invariant: an ID that is pending for the group is so for one of its consumers, and the reverse.
+
+use std::collections::BTreeMap;
+use std::ops::Deref;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::StreamId;
+use crate::keyspace::collections::rank_tree::Ranks;
+use crate::keyspace::cost::footprint::{CONSUMER, GROUP, PENDING, parts};
+use crate::time::Timestamp;
+
+/// An entry that was given and not acknowledged.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(crate) struct Pending {
+    pub(crate) id: StreamId,
+    /// The number of the consumer that has it.
+    pub(crate) consumer: u64,
+    /// When it was given, by the replicated clock.
+    pub(crate) given: Timestamp,
+    /// How often it was.
+    pub(crate) deliveries: u64,
+}
+
+/// One who reads for a group.
+#[derive(Clone, Debug)]
+pub(crate) struct Consumer {
+    pub(crate) name: Bytes,
+    /// When it asked last.
+    pub(crate) seen: Timestamp,
+    /// When it last got something, if it ever did.
+    pub(crate) active: Option<Timestamp>,
+    pending: Ranks<StreamId>,
+}
+
+/// A group of consumers that share the entries of a stream.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Group {
+    /// The ID of the last entry that one of them got.
+    pub(crate) last: StreamId,
+    /// How many entries came up to that one, if that is known.
+    pub(crate) read: Option<u64>,
+    pending: Ranks<Pending>,
+    numbers: BTreeMap<Bytes, u64>,
+    consumers: BTreeMap<u64, Consumer>,
+    /// The number of the next consumer.
+    next: u64,
+    /// How many bytes the names of the consumers have together.
+    name_bytes: usize,
+}
+
+/// The groups of a stream, by their names. A group is taken out to be changed, so that their size stays right.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(crate) struct Groups {
+    all: BTreeMap<Bytes, Arc<Group>>,
+    footprint: u64,
+}
+
+impl Deref for Groups {
+    type Target = BTreeMap<Bytes, Arc<Group>>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.all
+    }
+}
+
+impl Groups {
+    pub(crate) const fn footprint(&self) -> u64 {
+        self.footprint
+    }
+
+    pub(crate) fn insert(&mut self, name: Bytes, group: Arc<Group>) {
+        self.remove(&name);
+        self.footprint += group.footprint(&name);
+        self.all.insert(name, group);
+    }
+
+    pub(crate) fn remove(&mut self, name: &[u8]) -> Option<Arc<Group>> {
+        self.all.remove(name).inspect(|group| self.footprint -= group.footprint(name))
+    }
+}
+
+/// Equal if the same consumers have the same entries.
+impl PartialEq for Group {
+    fn eq(&self, other: &Self) -> bool {
+        let consumers = |group: &Self| {
+            let facts = |one: &Consumer| (one.name.clone(), one.seen, one.active);
+            group.consumers().map(|(_, one)| facts(one)).collect::<Vec<_>>()
+        };
+        let pending = |group: &Self| {
+            let named = |one: Pending| (group.name(one.consumer), Pending { consumer: 0, ..one });
+            group.pending(StreamId::MIN).map(named).collect::<Vec<_>>()
+        };
+        (self.last, self.read) == (other.last, other.read)
+            && consumers(self) == consumers(other)
+            && pending(self) == pending(other)
+    }
+}
+
+impl Consumer {
+    /// How many entries it has not acknowledged.
+    pub(crate) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Their IDs, from one on.
+    pub(crate) fn pending(&self, start: StreamId) -> impl Iterator<Item = StreamId> {
+        self.pending.iter_from(self.pending.count_before(|id| *id < start))
+    }
+
+    /// Notes that an entry is pending, or no longer.
+    fn note(&mut self, id: StreamId, is_pending: bool) {
+        let rank = self.pending.count_before(|other| *other < id);
+        if is_pending {
+            self.pending.insert(rank, id);
+        } else {
+            self.pending.remove(rank);
+        }
+    }
+}
+
+impl Group {
+    pub(crate) fn new(last: StreamId, read: Option<u64>) -> Self {
+        Self { last, read, ..Self::default() }
+    }
+
+    /// How many entries are not acknowledged.
+    pub(crate) fn len(&self) -> usize {
+        self.pending.len()
+    }
+
+    fn footprint(&self, name: &[u8]) -> u64 {
+        parts(1, GROUP, name.len())
+            + parts(self.consumers.len(), CONSUMER, self.name_bytes)
+            + parts(self.len(), PENDING, 0)
+    }
+
+    /// How many pieces of memory it has.
+    pub(crate) fn pieces(&self) -> usize {
+        self.consumers.len().saturating_add(self.len() / 64).saturating_add(1)
+    }
+
+    /// The consumers in the order of their names, with their numbers.
+    pub(crate) fn consumers(&self) -> impl ExactSizeIterator<Item = (u64, &Consumer)> {
+        self.numbers.values().map(|number| {
+            (*number, self.consumers.get(number).expect("each number has its consumer"))
+        })
+    }
+
+    pub(crate) fn consumer(&self, name: &[u8]) -> Option<(u64, &Consumer)> {
+        let number = self.numbers.get(name)?;
+        Some((*number, self.consumers.get(number)?))
+    }
+
+    pub(crate) fn consumer_mut(&mut self, number: u64) -> Option<&mut Consumer> {
+        self.consumers.get_mut(&number)
+    }
+
+    /// The name of the consumer with a number.
+    pub(crate) fn name(&self, number: u64) -> Bytes {
+        self.consumers.get(&number).map(|one| one.name.clone()).unwrap_or_default()
+    }
+
+    /// Lets a consumer in that is not there yet; gives its number.
+    pub(crate) fn enter(&mut self, name: Bytes, now: Timestamp) -> u64 {
+        let number = self.next;
+        self.next = self.next.saturating_add(1);
+        let (seen, active, pending) = (now, None, Ranks::default());
+        self.name_bytes += name.len();
+        self.numbers.insert(name.clone(), number);
+        self.consumers.insert(number, Consumer { name, seen, active, pending });
+        number
+    }
+
+    /// Removes a consumer with all that is pending for it; gives how much that was.
+    pub(crate) fn expel(&mut self, name: &[u8]) -> Option<usize> {
+        let consumer = self.consumers.remove(&self.numbers.remove(name)?)?;
+        self.name_bytes -= name.len();
+        for id in consumer.pending(StreamId::MIN) {
+            let rank = self.rank(id);
+            self.pending.remove(rank);
+        }
+        Some(consumer.len())
+    }
+
+    /// Lets what is pending for a consumer count as given long ago.
+    pub(crate) fn release(&mut self, name: &[u8]) {
+        let consumer = self.consumer(name).map(|(_, consumer)| consumer);
+        let ids: Option<Vec<_>> =
+            consumer.map(|consumer| consumer.pending(StreamId::MIN).collect());
+        for id in ids.unwrap_or_default() {
+            if let Some(pending) = self.get(id) {
+                self.put(Pending { given: Timestamp::ZERO, ..pending });
+            }
+        }
+    }
+
+    fn rank(&self, id: StreamId) -> usize {
+        self.pending.count_before(|pending| pending.id < id)
+    }
+
+    /// What is pending, from an ID on.
+    pub(crate) fn pending(&self, start: StreamId) -> impl Iterator<Item = Pending> {
+        self.pending.iter_from(self.rank(start))
+    }
+
+    /// What is known of an entry, if it is pending.
+    pub(crate) fn get(&self, id: StreamId) -> Option<Pending> {
+        self.pending(id).next().filter(|pending| pending.id == id)
+    }
+
+    /// The last that is pending.
+    pub(crate) fn last_pending(&self) -> Option<Pending> {
+        self.pending.iter_from(self.len().checked_sub(1)?).next()
+    }
+
+    /// Makes an entry pending for a consumer, whoever had it before.
+    pub(crate) fn put(&mut self, pending: Pending) {
+        let (rank, before) = (self.rank(pending.id), self.get(pending.id));
+        match before {
+            Some(_) => self.pending.replace(rank, pending),
+            None => self.pending.insert(rank, pending),
+        }
+        if before.map(|before| before.consumer) != Some(pending.consumer) {
+            if let Some(old) = before.and_then(|before| self.consumers.get_mut(&before.consumer)) {
+                old.note(pending.id, false);
+            }
+            if let Some(new) = self.consumers.get_mut(&pending.consumer) {
+                new.note(pending.id, true);
+            }
+        }
+    }
+
+    /// Lets go of an entry; tells whether it was pending.
+    pub(crate) fn remove(&mut self, id: StreamId) -> bool {
+        let Some(Pending { consumer, .. }) = self.get(id) else { return false };
+        let rank = self.rank(id);
+        self.pending.remove(rank);
+        if let Some(consumer) = self.consumers.get_mut(&consumer) {
+            consumer.note(id, false);
+        }
+        true
+    }
+}

@@ -1,0 +1,110 @@
+//! How many entries came up to some ID, and how many a group has yet to read.
+//!
+//! Owns the estimate, which is that of Redis: a number is known only where no removed entry could make it wrong.
+//! Source: Redis 7.2, `streamEstimateDistanceFromFirstEverEntry` and `streamReplyWithCGLag`.
+
+use super::entries::Stream;
+use super::group::Group;
+use crate::command::{Level, StreamId};
+
+/// What is known of all entries that a stream has ever had.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct History {
+    len: u64,
+    added: u64,
+    first: StreamId,
+    last: StreamId,
+    deleted: StreamId,
+    /// Whether entries that were trimmed before a group read them count as read: from level 3 on.
+    skips_trimmed: bool,
+}
+
+impl History {
+    pub(crate) fn of(stream: &Stream, level: Level) -> Self {
+        let Stream { last, deleted, added, .. } = *stream;
+        let first = stream.first_id().unwrap_or_default();
+        Self {
+            len: stream.len() as u64,
+            added,
+            first,
+            last,
+            deleted,
+            skips_trimmed: level >= Level::V0_3,
+        }
+    }
+
+    /// Tells whether an entry behind an ID may have been removed, with others before it that stayed.
+    fn has_gap(self, id: StreamId) -> bool {
+        self.len > 0
+            && self.deleted != StreamId::MIN
+            && self.first <= self.deleted
+            && id <= self.deleted
+    }
+
+    /// How many entries came up to an ID, if that is known.
+    fn count_to(self, id: StreamId) -> Option<u64> {
+        if self.added == 0 {
+            return Some(0);
+        }
+        if id == self.last || (self.len == 0 && id < self.last) {
+            return Some(self.added);
+        }
+        let before = self.added.saturating_sub(self.len);
+        let has_no_gap = self.deleted == StreamId::MIN || self.deleted < self.first;
+        match id.cmp(&self.first) {
+            _ if id > self.last || !has_no_gap => None,
+            std::cmp::Ordering::Less => Some(before),
+            std::cmp::Ordering::Equal => Some(before.saturating_add(1)),
+            std::cmp::Ordering::Greater => None,
+        }
+    }
+
+    /// Notes that a group has read one entry more.
+    pub(crate) fn advance(self, group: &mut Group, id: StreamId) {
+        let is_next = match self.skips_trimmed {
+            true => group.last >= self.first && !self.has_gap(group.last),
+            false => !self.has_gap(id),
+        };
+        if let Some(read) = group.read.filter(|_| is_next) {
+            group.read = Some(read.saturating_add(1));
+        } else if self.added > 0 {
+            group.read = self.count_to(id);
+        }
+        group.last = id;
+    }
+
+    /// How many entries a group has yet to read, if that is known.
+    pub(crate) fn lag(self, group: &Group) -> Option<i64> {
+        let is_before_all = group.last < self.first && self.deleted < self.first;
+        if self.skips_trimmed && (self.len == 0 || is_before_all) {
+            return Some(self.len.cast_signed());
+        }
+        let read = match group.read {
+            _ if self.added == 0 => return Some(0),
+            Some(read) if !self.has_gap(group.last) => Some(read),
+            _ => self.count_to(group.last),
+        };
+        Some(self.added.wrapping_sub(read?).cast_signed())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::keyspace::tests::runner::Script;
+    use crate::keyspace::{Keyspace, Limits};
+
+    #[test]
+    fn trimmed_entries_count_as_read_from_level_3_on() {
+        let levels = [Keyspace::new, Keyspace::at_start_of_log].map(|make| make(Limits::default()));
+        let ends = ["$entries-read, :3, $lag, :0]]", "$entries-read, :2, $lag, :1]]"];
+        for (keyspace, end) in levels.into_iter().zip(ends) {
+            let mut script = Script { keyspace, ..Script::new() };
+            let (add, read) = ("XADD s MAXLEN 1 * f v", "XREADGROUP GROUP g c STREAMS s >");
+            for request in ["XGROUP CREATE s g 0 MKSTREAM", add, read, add, add, read] {
+                script.run(request);
+            }
+            let groups = script.run("XINFO GROUPS s");
+            assert!(groups.ends_with(end), "{groups}");
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! How consumers read: XREADGROUP, at once or for those who wait.
+//!
+//! Owns what is given to whom. Invariant: what one consumer has got, no other one of its group gets by reading on.
+
+use bytes::Bytes;
+
+use super::entries::{Stream, Walk};
+use super::group::{Group, Pending};
+use super::lag::History;
+use super::stream::most;
+use super::stream_group::{Asked, no_group};
+use crate::command::stream_group::GroupRead;
+use crate::command::{Error, Level, Reply, StreamId};
+use crate::ids::WaitId;
+use crate::keyspace::Keyspace;
+use crate::keyspace::records::access::{Reader, Writer};
+use crate::keyspace::waits::wait::Place;
+use crate::time::Timestamp;
+
+impl Reader<'_> {
+    /// Tells whether a consumer that waits would get something, or an error.
+    pub(crate) fn has_news(&self, read: &GroupRead) -> bool {
+        read.keys.iter().zip(&read.after).any(|(key, after)| {
+            let Ok(Some(stream)) = self.collection::<Stream>(key) else { return true };
+            let group = stream.groups.get(&read.group);
+            after.is_some()
+                || group.is_none_or(|group| stream.last_id().is_some_and(|last| last > group.last))
+        })
+    }
+}
+
+/// The number of a consumer, and whether it was let in only now.
+pub(crate) fn enter(group: &mut Group, name: &Bytes, now: Timestamp) -> (u64, bool) {
+    match group.consumer(name).map(|(number, _)| number) {
+        None => (group.enter(name.clone(), now), true),
+        Some(number) => {
+            if let Some(consumer) = group.consumer_mut(number) {
+                consumer.seen = now;
+            }
+            (number, false)
+        }
+    }
+}
+
+impl Writer<'_> {
+    /// Binds a consumer that has just read to whoever asked.
+    pub(crate) fn bind_reader(&mut self, read: &GroupRead) {
+        read.keys.iter().for_each(|key| self.bind_consumer(key, &read.group, &read.consumer));
+    }
+
+    /// Gives a consumer what it asks for; none if there is nothing.
+    pub(crate) fn group_read(&mut self, read: &GroupRead) -> Result<Option<Reply>, Error> {
+        for key in &read.keys {
+            let found = self.reader().group(key, &read.group)?;
+            found.ok_or_else(|| no_group(Asked::Read, key, &read.group))?;
+        }
+        self.check_group_read(read)?;
+        let (now, level) = (self.keyspace.now, self.keyspace.level);
+        let mut streams = Vec::new();
+        for (key, after) in read.keys.iter().zip(&read.after) {
+            let got = self.with_group(key, &read.group, |stream, group| {
+                let (consumer, is_new) = enter(group, &read.consumer, now);
+                let entries = match after {
+                    Some(after) => Some(read_again(stream, group, consumer, *after, read, now)),
+                    None => read_news(stream, group, consumer, read, now, level),
+                };
+                (entries, is_new)
+            })?;
+            let (entries, is_new) = got.unwrap_or_default();
+            self.note_entered(key, is_new);
+            if let Some(entries) = entries {
+                streams.extend([Reply::Bulk(key.clone()), Reply::Array(entries)]);
+            }
+        }
+        Ok((!streams.is_empty()).then_some(Reply::Keyed(streams)))
+    }
+}
+
+impl Keyspace {
+    /// Gives new entries of a stream to the consumers that wait for them, in the order in which they came. If their group is gone, they
+    /// are told.
+    pub(in crate::keyspace) fn serve_readers(
+        &mut self,
+        place: &Place,
+        served: &mut Vec<(WaitId, Reply)>,
+    ) {
+        for id in self.waits.group_readers(place) {
+            let reader = Reader { keyspace: self, database: place.0, at: self.now, notes: None };
+            let read = self.waits.group_read(id).filter(|read| reader.has_news(read)).cloned();
+            let reply = read.map(|read| self.writer(place.0).group_read(&read));
+            let reply = reply.and_then(|reply| reply.unwrap_or_else(|error| Some(error.into())));
+            if let Some(reply) = reply {
+                self.waits.remove(id);
+                served.push((id, reply));
+            }
+        }
+    }
+}
+
+/// What no consumer of the group has got yet; none if there is nothing.
+fn read_news(
+    stream: &Stream,
+    group: &mut Group,
+    consumer: u64,
+    read: &GroupRead,
+    now: Timestamp,
+    level: Level,
+) -> Option<Vec<Reply>> {
+    let start = group.last.next().filter(|start| *start <= stream.last)?;
+    let history = History::of(stream, level);
+    let walk = Walk::new(stream, start, StreamId::MAX, false).take(most(read.count));
+    let entries = walk.map(|(id, entry)| {
+        history.advance(group, id);
+        if !read.no_ack {
+            group.put(Pending { id, consumer, given: now, deliveries: 1 });
+        }
+        entry
+    });
+    let entries: Vec<_> = entries.collect();
+    if !read.no_ack
+        && !entries.is_empty()
+        && let Some(consumer) = group.consumer_mut(consumer)
+    {
+        consumer.active = Some(now);
+    }
+    (!entries.is_empty()).then_some(entries)
+}
+
+/// What the consumer has got and not acknowledged, behind an ID.
+fn read_again(
+    stream: &Stream,
+    group: &mut Group,
+    consumer: u64,
+    after: StreamId,
+    read: &GroupRead,
+    now: Timestamp,
+) -> Vec<Reply> {
+    let own = group.consumer_mut(consumer).zip(after.next());
+    let own = own.map(|(consumer, start)| consumer.pending(start).take(most(read.count)).collect());
+    let ids: Vec<StreamId> = own.unwrap_or_default();
+    let entry = |id: StreamId| {
+        let Some(entry) = stream.get(id) else {
+            // It is pending, though the stream does not have it any more.
+            return Reply::Array(vec![id.into(), Reply::NilArray]);
+        };
+        if let Some(pending) = group.get(id) {
+            let deliveries = pending.deliveries.saturating_add(1);
+            group.put(Pending { given: now, deliveries, ..pending });
+        }
+        entry
+    };
+    ids.into_iter().map(entry).collect()
+}

@@ -1,0 +1,79 @@
+//! A stream made of the items of a snapshot.
+//!
+//! Owns the check that they belong together; their order is described in `snapshot/mod.rs`. Invariant: a stream that is made here keeps the
+//! rules of `entries.rs` and `group.rs`, whatever stood in the snapshot.
+
+use std::sync::Arc;
+
+use super::entries::Stream;
+use super::entry_block::Block;
+use super::group::{Group, Pending};
+use crate::keyspace::records::value::{Collection, Value};
+use crate::keyspace::snapshot::Item;
+
+/// A stream whose items come.
+#[derive(Debug, Default)]
+pub(crate) struct StreamParts {
+    stream: Stream,
+    has_history: bool,
+    /// The group whose consumers come, with its name.
+    group: Option<(bytes::Bytes, Group)>,
+    /// The number of the consumer whose pending entries come.
+    consumer: Option<u64>,
+}
+
+impl StreamParts {
+    /// Takes the next item; gives back what belongs to no stream.
+    pub(crate) fn add(&mut self, item: Item) -> Result<Option<Item>, &'static str> {
+        let is_sound = match (self.consumer, item) {
+            (_, Item::History { last, deleted, added }) => {
+                (self.stream.last, self.stream.deleted, self.stream.added) = (last, deleted, added);
+                !std::mem::replace(&mut self.has_history, true)
+            }
+            (_, Item::Block { first, added, bytes }) => {
+                let block = Block::checked(first, added, bytes.into());
+                let is_first = self.group.is_none() && self.stream.groups.is_empty();
+                is_first && block.is_some_and(|block| self.stream.push_block(block))
+            }
+            (_, Item::Group { name, last, read }) => {
+                let is_new = self.close() && !self.stream.groups.contains_key(&name);
+                self.group = Some((name, Group::new(last, read)));
+                is_new
+            }
+            (_, Item::Consumer { name, seen, active }) => {
+                let (_, group) = self.group.as_mut().ok_or("holds a consumer of no group")?;
+                let is_new = group.consumer(&name).is_none();
+                let number = group.enter(name, seen);
+                if let Some(consumer) = group.consumer_mut(number) {
+                    consumer.active = active;
+                }
+                self.consumer = Some(number);
+                is_new
+            }
+            (Some(consumer), Item::Pending { id, given, deliveries }) => {
+                let (_, group) = self.group.as_mut().ok_or("holds an entry of no group")?;
+                let is_new = group.get(id).is_none();
+                group.put(Pending { id, consumer, given, deliveries });
+                is_new
+            }
+            (_, item) => return Ok(Some(item)),
+        };
+        if is_sound { Ok(None) } else { Err("holds a part of a stream twice or out of order") }
+    }
+
+    /// Gives the stream its last group. Tells that this went well.
+    fn close(&mut self) -> bool {
+        self.consumer = None;
+        if let Some((name, group)) = self.group.take() {
+            self.stream.groups.insert(name, Arc::new(group));
+        }
+        true
+    }
+
+    /// The stream, if all of it is there.
+    pub(crate) fn into_value(mut self) -> Option<Value> {
+        self.close();
+        let is_whole = self.stream.last_id().is_none_or(|last| last <= self.stream.last);
+        (self.has_history && is_whole).then(|| self.stream.into_value())
+    }
+}

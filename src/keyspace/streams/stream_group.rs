@@ -1,0 +1,266 @@
+//! What commands on consumer groups do.
+//!
+//! Owns their half of `apply` and `read`; what the commands are stands in `command/stream_group.rs`, and what is pending in
+//! `group.rs`. How consumers read stands in `read_group.rs`, how they take over in `claim.rs`, and what XINFO tells in
+//! `info.rs`. Invariant: time is counted by the replicated clock, so that no wall clock that is set makes an entry idle.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::entries::Stream;
+use super::group::Group;
+use super::info::{help, millis, number_of};
+use crate::command::stream::After;
+use crate::command::stream_group::PendingQuery;
+use crate::command::{Error, GroupCommand, Reply, StreamId};
+use crate::keyspace::What;
+use crate::keyspace::records::access::{Change, Missing, Reader, Writer};
+use crate::time::Timestamp;
+
+/// What an error says about a group that is not there.
+#[derive(Clone, Copy)]
+pub(crate) enum Asked {
+    Read,
+    Entries,
+    Group,
+}
+
+pub(crate) fn no_group(asked: Asked, key: &[u8], group: &[u8]) -> Error {
+    let shown = |text: &[u8]| String::from_utf8_lossy(text).replace(['\r', '\n'], " ");
+    let (key, group) = (shown(key), shown(group));
+    let text = match asked {
+        Asked::Read => format!(
+            "NOGROUP No such key '{key}' or consumer group '{group}' in XREADGROUP with GROUP option"
+        ),
+        Asked::Entries => format!("NOGROUP No such key '{key}' or consumer group '{group}'"),
+        Asked::Group => format!("NOGROUP No such consumer group '{group}' for key name '{key}'"),
+    };
+    Error::Text(text.into())
+}
+
+const fn no_stream() -> Error {
+    Error::text(
+        "ERR The XGROUP subcommand requires the key to exist. Note that for CREATE you may want to use the MKSTREAM option to create an empty stream automatically.",
+    )
+}
+
+impl<'a> Reader<'a> {
+    pub(crate) fn stream_group(&self, command: &GroupCommand) -> Result<Reply, Error> {
+        match command {
+            GroupCommand::Pending { key, group, query } => {
+                let found = self.group(key, group)?;
+                let found = found.ok_or_else(|| no_group(Asked::Entries, key, group))?;
+                Ok(query.as_ref().map_or_else(
+                    || summary(found),
+                    |query| details(found, query, self.clocks().steady),
+                ))
+            }
+            GroupCommand::Stream { key, full } => self.stream_info(key, *full),
+            GroupCommand::Groups { key } => self.group_infos(key),
+            GroupCommand::Consumers { key, group } => {
+                self.collection::<Stream>(key)?.ok_or(Error::NoSuchKey)?;
+                let found = self.group(key, group)?;
+                let found = found.ok_or_else(|| no_group(Asked::Group, key, group))?;
+                Ok(self.consumer_infos(found))
+            }
+            GroupCommand::Help { is_info } => Ok(help(*is_info)),
+            GroupCommand::Read(_)
+            | GroupCommand::Acknowledge { .. }
+            | GroupCommand::Claim { .. }
+            | GroupCommand::ClaimNext { .. }
+            | GroupCommand::Create { .. }
+            | GroupCommand::SetId { .. }
+            | GroupCommand::Destroy { .. }
+            | GroupCommand::CreateConsumer { .. }
+            | GroupCommand::DeleteConsumer { .. } => {
+                unreachable!("a write does not reach the reader")
+            }
+        }
+    }
+
+    pub(crate) fn group(&self, key: &Bytes, group: &Bytes) -> Result<Option<&'a Group>, Error> {
+        let stream = self.collection::<Stream>(key)?;
+        Ok(stream.and_then(|stream| stream.groups.get(group)).map(|group| &**group))
+    }
+}
+
+/// How many entries are pending, the first and the last of them, and how many each consumer has.
+fn summary(group: &Group) -> Reply {
+    let ends = group.pending(StreamId::MIN).next().zip(group.last_pending());
+    let Some((first, last)) = ends else {
+        return Reply::Array(vec![Reply::Integer(0), Reply::Nil, Reply::Nil, Reply::NilArray]);
+    };
+    let consumers = group.consumers().filter(|(_, consumer)| consumer.len() > 0);
+    let consumers = consumers.map(|(_, consumer)| {
+        let count = Reply::Bulk(Bytes::from(consumer.len().to_string()));
+        Reply::Array(vec![Reply::Bulk(consumer.name.clone()), count])
+    });
+    let consumers = Reply::Array(consumers.collect());
+    Reply::Array(vec![Reply::count(group.len()), first.id.into(), last.id.into(), consumers])
+}
+
+fn details(group: &Group, query: &PendingQuery, now: Timestamp) -> Reply {
+    let PendingQuery { idle_min, start, end, count, consumer } = query;
+    let number = match consumer.as_ref().map(|name| group.consumer(name)) {
+        Some(None) => return Reply::Array(Vec::new()),
+        Some(Some((number, _))) => Some(number),
+        None => None,
+    };
+    let own = number.and_then(|_| Some(group.consumer(consumer.as_ref()?)?.1.pending(*start)));
+    let own = own.into_iter().flatten().filter_map(|id| group.get(id));
+    let all = number.is_none().then(|| group.pending(*start)).into_iter().flatten();
+    let told = own.chain(all).take_while(|pending| pending.id <= *end);
+    let told = told.filter(|pending| now.since(pending.given) >= *idle_min);
+    let told = told.take(usize::try_from(*count).unwrap_or(usize::MAX)).map(|pending| {
+        Reply::Array(vec![
+            pending.id.into(),
+            Reply::Bulk(group.name(pending.consumer)),
+            Reply::Integer(millis(now.since(pending.given))),
+            number_of(pending.deliveries),
+        ])
+    });
+    Reply::Array(told.collect())
+}
+
+impl Writer<'_> {
+    pub(crate) fn stream_group(&mut self, command: &GroupCommand) -> Result<Reply, Error> {
+        match command {
+            GroupCommand::Read(read) => {
+                let got = self.group_read(read)?;
+                self.bind_reader(read);
+                Ok(got.unwrap_or(Reply::NilArray))
+            }
+            GroupCommand::Acknowledge { key, group, ids } => self.group_done(key, group, ids),
+            GroupCommand::Claim { .. } | GroupCommand::ClaimNext { .. } => {
+                self.stream_claim(command)
+            }
+            GroupCommand::Create { key, group, after, make_stream, read } => {
+                self.group_create(key, group, *after, *make_stream, *read)
+            }
+            GroupCommand::SetId { key, group, after, read } => {
+                self.reader().collection::<Stream>(key)?.ok_or_else(no_stream)?;
+                let set = self.with_group(key, group, |stream, group| {
+                    group.last = id_of(*after, stream);
+                    group.read = *read;
+                })?;
+                set.ok_or_else(|| no_group(Asked::Group, key, group))?;
+                self.note(key, What::SetGroupId);
+                Ok(Reply::Ok)
+            }
+            GroupCommand::Destroy { key, group } => self.group_destroy(key, group),
+            GroupCommand::CreateConsumer { key, group, consumer } => {
+                self.reader().collection::<Stream>(key)?.ok_or_else(no_stream)?;
+                let now = self.keyspace.now;
+                let is_new = self.with_group(key, group, |_, group| {
+                    let is_new = group.consumer(consumer).is_none();
+                    if is_new {
+                        group.enter(consumer.clone(), now);
+                    }
+                    is_new
+                })?;
+                let is_new = is_new.ok_or_else(|| no_group(Asked::Group, key, group))?;
+                self.note_entered(key, is_new);
+                Ok(Reply::flag(is_new))
+            }
+            GroupCommand::DeleteConsumer { key, group, consumer } => {
+                self.reader().collection::<Stream>(key)?.ok_or_else(no_stream)?;
+                let expelled = self.with_group(key, group, |_, group| group.expel(consumer))?;
+                let expelled = expelled.ok_or_else(|| no_group(Asked::Group, key, group))?;
+                if expelled.is_some() {
+                    self.unbind_consumers(key, group, std::slice::from_ref(consumer));
+                    self.note(key, What::DeleteConsumer);
+                }
+                Ok(Reply::count(expelled.unwrap_or(0)))
+            }
+            GroupCommand::Pending { .. }
+            | GroupCommand::Stream { .. }
+            | GroupCommand::Groups { .. }
+            | GroupCommand::Consumers { .. }
+            | GroupCommand::Help { .. } => self.reader().stream_group(command),
+        }
+    }
+
+    /// Changes a group of a stream, if it is there. That is no change of the key.
+    pub(crate) fn with_group<R>(
+        &mut self,
+        key: &Bytes,
+        name: &Bytes,
+        change: impl FnOnce(&Stream, &mut Group) -> R,
+    ) -> Result<Option<R>, Error> {
+        if self.reader().group(key, name)?.is_none() {
+            return Ok(None);
+        }
+        self.edit(key, Missing::Leave, None, |stream: &mut Stream| {
+            // It stands beside the stream while both are looked at.
+            let mut group = stream.groups.remove(name).unwrap_or_default();
+            let result = change(stream, Arc::make_mut(&mut group));
+            stream.groups.insert(name.clone(), group);
+            Ok((result, Change::Unchanged))
+        })
+    }
+
+    pub(crate) fn note_entered(&mut self, key: &Bytes, is_new: bool) {
+        if is_new {
+            self.note(key, What::CreateConsumer);
+        }
+    }
+
+    fn group_done(&mut self, key: &Bytes, group: &Bytes, ids: &[StreamId]) -> Result<Reply, Error> {
+        let found = self.reader().group(key, group)?;
+        if !found.is_some_and(|group| ids.iter().any(|id| group.get(*id).is_some())) {
+            return Ok(Reply::Integer(0));
+        }
+        let done = self.with_group(key, group, |_, group| {
+            ids.iter().filter(|id| group.remove(**id)).count()
+        })?;
+        Ok(Reply::count(done.unwrap_or(0)))
+    }
+
+    fn group_create(
+        &mut self,
+        key: &Bytes,
+        name: &Bytes,
+        after: After,
+        make_stream: bool,
+        read: Option<u64>,
+    ) -> Result<Reply, Error> {
+        if self.reader().group(key, name)?.is_some() {
+            return Err(Error::text("BUSYGROUP Consumer Group name already exists"));
+        }
+        let missing = if make_stream { Missing::Create } else { Missing::Leave };
+        let made = self.edit(key, missing, None, |stream: &mut Stream| {
+            let group = Group::new(id_of(after, stream), read);
+            stream.groups.insert(name.clone(), Arc::new(group));
+            Ok(((), Change::Unchanged))
+        })?;
+        made.ok_or_else(no_stream)?;
+        self.note(key, What::CreateGroup);
+        Ok(Reply::Ok)
+    }
+
+    fn group_destroy(&mut self, key: &Bytes, name: &Bytes) -> Result<Reply, Error> {
+        self.reader().collection::<Stream>(key)?.ok_or_else(no_stream)?;
+        if self.reader().group(key, name)?.is_none() {
+            return Ok(Reply::Integer(0));
+        }
+        let group = self.edit(key, Missing::Leave, None, |stream: &mut Stream| {
+            Ok((stream.groups.remove(name), Change::Unchanged))
+        })?;
+        if let Some(group) = group.flatten().filter(|_| !self.is_plain()) {
+            let names: Vec<_> = group.consumers().map(|(_, one)| one.name.clone()).collect();
+            self.unbind_consumers(key, name, &names);
+        }
+        self.note(key, What::DestroyGroup);
+        // Its consumers that wait are told.
+        self.keyspace.waits.mark_ready(self.database, key);
+        Ok(Reply::Integer(1))
+    }
+}
+
+fn id_of(after: After, stream: &Stream) -> StreamId {
+    match after {
+        After::Id(id) => id,
+        After::Last => stream.last,
+    }
+}

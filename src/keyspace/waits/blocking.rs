@@ -1,0 +1,234 @@
+//! What commands do that may wait, and how waiting clients are served.
+//!
+//! Owns what a wait takes; who waits, and in which order, stands in `wait.rs`; what is held until a client confirms it in
+//! `unconfirmed.rs`; what the commands are in `command/blocking.rs`. Invariant: a client that is not served has changed
+//! nothing.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::unconfirmed::{Held, HeldMember, Unconfirmed};
+use super::wait::{Place, Wait};
+use crate::command::blocking::BlockingCommand;
+use crate::command::{Error, Reply};
+use crate::ids::WaitId;
+use crate::keyspace::records::access::Writer;
+use crate::keyspace::records::value::{List, Value};
+use crate::keyspace::sorted_sets::members::SortedSet;
+use crate::keyspace::{Keyspace, Owner};
+
+impl Writer<'_> {
+    /// Takes what there is; else waits, or replies at once that there is nothing if nobody can wait.
+    pub(crate) fn blocking(&mut self, command: &BlockingCommand) -> Result<Reply, Error> {
+        let taken = self.take_for(command, command.sources())?;
+        if let BlockingCommand::ReadGroup { read, .. } = command {
+            self.bind_reader(read);
+        }
+        if let Some(reply) = taken {
+            return Ok(reply);
+        }
+        if let Some(session) = self.waiter {
+            let wait = self.keyspace.waits.name(session);
+            self.begin_wait(wait, command, false);
+            return Ok(Reply::Blocked(wait));
+        }
+        Ok(match command {
+            BlockingCommand::Pop { .. }
+            | BlockingCommand::PopFirst { .. }
+            | BlockingCommand::PopSorted { .. }
+            | BlockingCommand::ReadGroup { .. } => Reply::NilArray,
+            BlockingCommand::Move { .. } => Reply::Nil,
+        })
+    }
+
+    /// The same for a client that confirms what it gets. It is served as one that waits, even if there is something already:
+    /// so it has a name by which it can confirm.
+    pub(crate) fn claim(
+        &mut self,
+        command: &BlockingCommand,
+        served: &mut Vec<(WaitId, Reply)>,
+    ) -> Result<Reply, Error> {
+        let Some(session) = self.waiter else {
+            return self.blocking(command);
+        };
+        let wait = self.keyspace.waits.name(session);
+        match self.take_and_hold(wait, command, command.sources())? {
+            Some(reply) => served.push((wait, reply)),
+            None => self.begin_wait(wait, command, true),
+        }
+        Ok(Reply::Blocked(wait))
+    }
+
+    fn begin_wait(&mut self, id: WaitId, command: &BlockingCommand, confirms: bool) {
+        let wait = Wait { database: self.database, command: command.clone(), confirms };
+        self.keyspace.waits.insert(id, wait);
+    }
+
+    /// Takes for a waiting client what it waits for, out of what became ready; `None` if it gets nothing. An
+    /// error, such as a destination of another type, ends the wait too.
+    pub(crate) fn serve(&mut self, key: &Bytes, id: WaitId, wait: &Wait) -> Option<Reply> {
+        let is_there = if wait.command.is_sorted() {
+            matches!(self.reader().collection::<SortedSet>(key), Ok(Some(_)))
+        } else {
+            matches!(self.reader().collection::<List>(key), Ok(Some(_)))
+        };
+        if !is_there {
+            return None;
+        }
+        let key = std::slice::from_ref(key);
+        let taken = if wait.confirms {
+            self.take_and_hold(id, &wait.command, key)
+        } else {
+            self.take_for(&wait.command, key)
+        };
+        taken.unwrap_or_else(|error| Some(error.into()))
+    }
+
+    /// Takes what a command asks for, and holds what is in no list then until the client confirms it.
+    fn take_and_hold(
+        &mut self,
+        wait: WaitId,
+        command: &BlockingCommand,
+        sources: &[Bytes],
+    ) -> Result<Option<Reply>, Error> {
+        let first = sources.iter().find(|key| self.reader().record(key).is_some());
+        let deadline = first.and_then(|key| self.reader().record(key)?.deadline());
+        let holders = match (command, first) {
+            (BlockingCommand::PopSorted { side, count, .. }, Some(key)) => {
+                self.holders_of_next(key, *side, count.unwrap_or(1))
+            }
+            _ => Vec::new(),
+        };
+        let reply = self.take_for(command, sources)?;
+        let taken = reply.as_ref().and_then(taken_from).and_then(|(key, taken)| {
+            let held = match command {
+                BlockingCommand::Pop { end, .. } | BlockingCommand::PopFirst { end, .. } => {
+                    Held::Elements { end: *end, elements: elements(taken) }
+                }
+                BlockingCommand::PopSorted { .. } => Held::Members(members(taken, holders)),
+                BlockingCommand::Move { .. } | BlockingCommand::ReadGroup { .. } => return None,
+            };
+            Some((key, held))
+        });
+        if let Some((key, held)) = taken {
+            let order = self.keyspace.waits.name(wait.session).number;
+            let taken = Unconfirmed { order, database: self.database, key, deadline, held };
+            self.keyspace.unconfirmed.insert(wait, taken);
+        }
+        Ok(reply)
+    }
+
+    /// Takes what a command asks for out of the first of `sources` that there is.
+    fn take_for(
+        &mut self,
+        command: &BlockingCommand,
+        sources: &[Bytes],
+    ) -> Result<Option<Reply>, Error> {
+        match command {
+            BlockingCommand::Pop { end, .. } => self.list_pop_one(sources, *end),
+            BlockingCommand::PopFirst { end, count, .. } => {
+                self.list_pop_first(sources, *end, *count)
+            }
+            BlockingCommand::Move { source, destination, from, to, .. } => {
+                Ok(self.list_move(source, destination, *from, *to)?.map(Reply::Bulk))
+            }
+            BlockingCommand::PopSorted { side, count, .. } => {
+                self.sorted_pop_first(sources, *side, *count)
+            }
+            BlockingCommand::ReadGroup { read, .. } => self.group_read(read),
+        }
+    }
+
+    /// Ends a wait, if it is still there, with nil or with the error of `CLIENT UNBLOCK`.
+    pub(crate) fn end_wait(
+        &mut self,
+        wait: WaitId,
+        unblocked: bool,
+        served: &mut Vec<(WaitId, Reply)>,
+    ) -> Reply {
+        let was_there = self.keyspace.waits.remove(wait).is_some();
+        if was_there {
+            let unblocked = unblocked
+                .then(|| Error::text("UNBLOCKED client unblocked via CLIENT UNBLOCK").into());
+            served.push((wait, unblocked.unwrap_or(Reply::NilArray)));
+        }
+        Reply::flag(was_there)
+    }
+
+    /// Lets go what clients have confirmed; ends the waits of those that have gone, and gives back what they were served.
+    pub(crate) fn settle(
+        &mut self,
+        confirmed: &[WaitId],
+        abandoned: &[WaitId],
+        served: &mut Vec<(WaitId, Reply)>,
+    ) -> Reply {
+        for wait in confirmed {
+            if let Some(taken) = self.keyspace.unconfirmed.remove(wait) {
+                self.keyspace.removed.held(taken.held);
+            }
+        }
+        for wait in abandoned {
+            self.end_wait(*wait, false, served);
+        }
+        Reply::count(self.keyspace.give_back(abandoned))
+    }
+}
+
+/// From which key the elements of a reply come, and which they are, with scores if they have some.
+fn taken_from(reply: &Reply) -> Option<(Bytes, &[Reply])> {
+    let Reply::Array(parts) = reply else { return None };
+    let [Reply::Bulk(key), taken @ ..] = &parts[..] else { return None };
+    Some((key.clone(), if let [Reply::Array(taken)] = taken { &taken[..] } else { taken }))
+}
+
+fn elements(taken: &[Reply]) -> Arc<[Bytes]> {
+    let element =
+        |reply: &Reply| if let Reply::Bulk(one) = reply { Some(one.clone()) } else { None };
+    taken.iter().filter_map(element).collect()
+}
+
+fn members(taken: &[Reply], holders: Vec<BTreeSet<Owner>>) -> Arc<[HeldMember]> {
+    // Without a count, the only member and its score stand by themselves.
+    let only = matches!(taken, [Reply::Bulk(_), ..]).then_some(taken);
+    let pairs = only.into_iter().chain(taken.iter().filter_map(items));
+    let holders = holders.into_iter().chain(std::iter::repeat_with(BTreeSet::new));
+    let member = |(pair, holders): (&[Reply], _)| match pair {
+        [Reply::Bulk(member), Reply::Double(score)] => {
+            Some(HeldMember { member: member.clone(), score: *score, holders })
+        }
+        _ => None,
+    };
+    pairs.zip(holders).filter_map(member).collect()
+}
+
+/// What is in an array.
+fn items(reply: &Reply) -> Option<&[Reply]> {
+    if let Reply::Array(items) = reply { Some(items) } else { None }
+}
+
+impl Keyspace {
+    /// Tells whether a key holds a sorted set.
+    fn is_sorted(&self, (database, key): &Place) -> bool {
+        self.live(*database, key).is_some_and(|record| matches!(record.value, Value::Sorted(_)))
+    }
+
+    /// Gives elements to waiting clients, list by list as they became ready, the first comer first.
+    pub(in crate::keyspace) fn serve_waits(&mut self, served: &mut Vec<(WaitId, Reply)>) {
+        while let Some(place) = self.waits.next_ready() {
+            if self.is_replica() {
+                continue;
+            }
+            self.serve_readers(&place, served);
+            while let Some((id, wait)) = self.waits.first(&place, self.is_sorted(&place)) {
+                let wait = wait.clone();
+                let Some(reply) = self.writer(place.0).serve(&place.1, id, &wait) else {
+                    break;
+                };
+                self.waits.remove(id);
+                served.push((id, reply));
+            }
+        }
+    }
+}

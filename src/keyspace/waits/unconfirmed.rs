@@ -1,0 +1,195 @@
+//! Elements that clients have taken by a blocking pop and not confirmed yet.
+//!
+//! Owns what is held for which wait, and how it goes back to its list or sorted set when the client or its session ends first.
+//! Who takes elements, and when, stands in `blocking.rs`. Invariant: what is held belongs to a session that is open, so that its end
+//! gives it back.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::command::Error;
+use crate::command::list::End;
+use crate::command::sorted_set::{Condition, Side};
+use crate::ids::{SessionId, WaitId};
+use crate::keyspace::bound::stakes::Stake;
+use crate::keyspace::expiry::deadline::Deadline;
+use crate::keyspace::records::access::{Missing, Writer};
+use crate::keyspace::sorted_sets::members::{SortedSet, Walk};
+use crate::keyspace::{Keyspace, Owner};
+
+/// What one client has taken.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct Unconfirmed {
+    /// Grows with each taking of the cluster.
+    pub(crate) order: u64,
+    pub(crate) database: u8,
+    pub(crate) key: Bytes,
+    /// When the key was due.
+    pub(crate) deadline: Option<Deadline>,
+    pub(crate) held: Held,
+}
+
+/// What is held, in the order in which it was taken; at least one element, unless all have gone with their owners.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) enum Held {
+    /// Elements of a list, from one of its ends.
+    Elements { end: End, elements: Arc<[Bytes]> },
+    /// Members of a sorted set.
+    Members(Arc<[HeldMember]>),
+}
+
+/// A member of a sorted set that was taken.
+#[derive(Clone, Debug, PartialEq)]
+pub(crate) struct HeldMember {
+    pub(crate) member: Bytes,
+    pub(crate) score: f64,
+    /// To whom it was bound. When the last of them ends, it does not go back. None if it was bound to nobody.
+    pub(crate) holders: BTreeSet<Owner>,
+}
+
+impl Held {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::Elements { elements, .. } => elements.len(),
+            Self::Members(members) => members.len(),
+        }
+    }
+
+    /// The sessions of all to whom something of it was bound.
+    pub(crate) fn holders(&self) -> impl Iterator<Item = SessionId> {
+        let members = if let Self::Members(members) = self { &members[..] } else { &[] };
+        members.iter().flat_map(|member| &member.holders).map(|owner| owner.session)
+    }
+}
+
+/// All that is held, by its wait.
+pub(crate) type AllUnconfirmed = BTreeMap<WaitId, Unconfirmed>;
+
+impl Keyspace {
+    /// How many clients have not confirmed what they have taken.
+    #[must_use]
+    pub fn unconfirmed(&self) -> usize {
+        self.unconfirmed.len()
+    }
+
+    /// Gives back what the clients of a session have not confirmed.
+    pub(in crate::keyspace) fn give_back_session(&mut self, session: SessionId) {
+        let (first, last) = (0, u64::MAX);
+        let ids = WaitId { session, number: first }..=WaitId { session, number: last };
+        let waits: Vec<_> = self.unconfirmed.range(ids).map(|(wait, _)| *wait).collect();
+        self.give_back(&waits);
+    }
+
+    /// Gives back what these clients have not confirmed, the last taken first, so that it stands in the list as before. Tells
+    /// how many elements that were.
+    pub(in crate::keyspace) fn give_back(&mut self, waits: &[WaitId]) -> usize {
+        let taken = waits.iter().filter_map(|wait| self.unconfirmed.remove(wait));
+        let mut taken: Vec<_> = taken.collect();
+        taken.sort_by_key(|taken| Reverse(taken.order));
+        if !taken.is_empty() {
+            self.revision = self.revision.saturating_add(1);
+        }
+        let back = taken.iter().map(|taken| self.writer(taken.database).put_back(taken));
+        back.fold(0, usize::saturating_add)
+    }
+
+    /// Lets go of members that were bound to nobody but owners who have ended now: they would have left their sorted set too.
+    pub(in crate::keyspace) fn release_held(&mut self, is_gone: impl Fn(&Owner) -> bool) {
+        for taken in self.unconfirmed.values_mut() {
+            if let Held::Members(members) = &mut taken.held
+                && members.iter().flat_map(|member| &member.holders).any(&is_gone)
+            {
+                let left = members.iter().cloned().filter_map(|mut member| {
+                    let was_bound = !member.holders.is_empty();
+                    member.holders.retain(|owner| !is_gone(owner));
+                    (!was_bound || !member.holders.is_empty()).then_some(member)
+                });
+                *members = left.collect();
+            }
+        }
+        self.unconfirmed.retain(|_, taken| taken.held.len() > 0);
+    }
+
+    /// Forgets what was taken from a database whose keys are all removed: its clients keep it, but it never comes back.
+    pub(in crate::keyspace) fn flush_unconfirmed(&mut self, database: u8) {
+        self.unconfirmed.retain(|_, taken| taken.database != database);
+    }
+
+    /// Lets what was taken follow its list into another database.
+    pub(in crate::keyspace) fn swap_unconfirmed(&mut self, one: u8, other: u8) {
+        for taken in self.unconfirmed.values_mut() {
+            if taken.database == one {
+                taken.database = other;
+            } else if taken.database == other {
+                taken.database = one;
+            }
+        }
+    }
+}
+
+impl Writer<'_> {
+    /// To whom the members are bound that a pop takes next, in its order.
+    pub(crate) fn holders_of_next(
+        &self,
+        key: &Bytes,
+        side: Side,
+        count: u64,
+    ) -> Vec<BTreeSet<Owner>> {
+        let Ok(Some(set)) = self.reader().shared::<SortedSet>(key) else { return Vec::new() };
+        if self.keyspace.bound.is_empty() {
+            return Vec::new();
+        }
+        let count = usize::try_from(count).unwrap_or(usize::MAX).min(set.len());
+        let holders = |(member, _): (Bytes, f64)| match self
+            .keyspace
+            .bound
+            .get(&self.spot(key, Some(&member)))
+        {
+            Some(Stake::Held(holders)) => holders.clone(),
+            Some(Stake::Owned(_) | Stake::Shares { .. }) | None => BTreeSet::new(),
+        };
+        let is_reversed = side == Side::Highest;
+        let ranks = if is_reversed { set.len() - count..set.len() } else { 0..count };
+        Walk::new(Arc::clone(set), ranks, is_reversed).map(holders).collect()
+    }
+
+    /// Puts elements back where they were taken; tells how many. A key that is gone meanwhile is made again, with its
+    /// deadline. If the key is due, or another type stands in its place, they have gone with it.
+    fn put_back(&mut self, taken: &Unconfirmed) -> usize {
+        let Unconfirmed { key, deadline, held, .. } = taken;
+        if deadline.is_some_and(|deadline| self.clocks().has_passed(deadline)) {
+            return 0;
+        }
+        let is_there = self.reader().record(key).is_some();
+        let count = match held {
+            Held::Elements { end, elements } => {
+                let elements: Vec<_> = elements.iter().rev().cloned().collect();
+                self.list_push(key, &elements, *end, Missing::Create).map(|_| elements.len())
+            }
+            Held::Members(members) => self.put_members_back(key, members),
+        };
+        let Ok(count) = count else { return 0 };
+        if !is_there && deadline.is_some() {
+            self.set_deadline(key, *deadline);
+        }
+        count
+    }
+
+    /// Adds the members that are not there, with their scores and owners; tells how many.
+    fn put_members_back(&mut self, key: &Bytes, members: &[HeldMember]) -> Result<usize, Error> {
+        let there = self.reader().collection::<SortedSet>(key)?;
+        let is_gone = |one: &&HeldMember| there.is_none_or(|set| set.score(&one.member).is_none());
+        let gone: Vec<_> = members.iter().filter(is_gone).collect();
+        let scored: Vec<_> = gone.iter().map(|one| (one.score, one.member.clone())).collect();
+        self.sorted_add(key, &scored, Condition::default())?;
+        for HeldMember { member, holders, .. } in gone.iter().filter(|one| !one.holders.is_empty())
+        {
+            let spot = self.spot(key, Some(member));
+            self.keyspace.bound.put(spot, Stake::Held(holders.clone()));
+        }
+        Ok(gone.len())
+    }
+}
