@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::Command;
 use super::arguments::Arguments;
 use super::list::{End, ListCommand};
-use super::list_parse::{end, first_of};
+use super::lists::parse::{end, first_of};
 use super::reply::Error;
 use super::sorted_set::Side;
 use super::stream_group::GroupRead;

@@ -1,51 +1,27 @@
 //! What may be asked of the replicated data, as plain data, one file per type.
 //!
 //! Owns the commands, how the words of a request become one, what they reply, and what stands in the log. Pure: no
-//! clock, socket or state. `command/hash.rs` says what HSET is; `keyspace/hashes/hash.rs` what it does. Invariant: whatever a
+//! clock, socket or state. `command/hashes/hash.rs` says what HSET is; `keyspace/hashes/hash.rs` what it does. Invariant: whatever a
 //! client sends becomes a [`Command`] or an [`Error`] with Redis' text.
 
-pub mod arguments;
-pub mod bits;
 pub mod blocking;
-pub mod bound;
-pub mod bridge;
-pub mod claim;
-pub mod cluster;
-pub mod counter;
-pub mod database;
-mod door;
 pub mod entry;
-pub mod expire;
-pub mod field_expire;
+mod extensions;
 pub mod glob;
-pub mod hash;
-pub mod inspect;
-pub mod key;
-pub mod lcs;
+mod hashes;
+mod keys;
 mod level;
-pub mod list;
-mod list_parse;
+mod lists;
 pub mod made;
-pub mod number;
+mod port;
 pub mod publish;
-pub mod random;
 pub mod reply;
-pub mod scan;
-pub mod score;
 pub mod script;
-pub mod set;
-pub mod set_algebra;
-pub mod settings;
-pub mod sort;
-pub mod sorted_algebra;
-pub mod sorted_set;
-mod sorted_set_parse;
-pub mod stream;
-pub mod stream_group;
-mod stream_group_parse;
-pub mod stream_id;
-mod stream_parse;
-pub mod string;
+mod sets;
+mod sorted_sets;
+mod streams;
+mod strings;
+mod syntax;
 pub mod table;
 #[cfg(test)]
 mod tests;
@@ -55,30 +31,39 @@ use std::time::Duration;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use self::arguments::Arguments;
-pub use self::bits::BitCommand;
-pub use self::bound::BoundCommand;
-pub use self::claim::ClaimCommand;
-pub use self::cluster::ClusterCommand;
-pub use self::counter::CounterCommand;
-pub use self::database::DatabaseCommand;
 pub use self::entry::{Action, Entry, Operation, Request, Watched};
-pub use self::expire::ExpireCommand;
-pub use self::hash::HashCommand;
-pub use self::inspect::InspectCommand;
-pub use self::key::KeyCommand;
+pub use self::extensions::bound::BoundCommand;
+pub use self::extensions::claim::ClaimCommand;
+pub use self::extensions::cluster::ClusterCommand;
+pub use self::extensions::{bound, bridge, claim, cluster, settings};
+pub use self::hashes::hash::HashCommand;
+pub use self::hashes::{field_expire, hash};
+pub use self::keys::database::DatabaseCommand;
+pub use self::keys::expire::ExpireCommand;
+pub use self::keys::inspect::InspectCommand;
+pub use self::keys::key::KeyCommand;
+pub use self::keys::sort::SortCommand;
+pub use self::keys::{database, expire, inspect, key, sort};
 pub use self::level::Level;
-pub use self::list::ListCommand;
+pub use self::lists::list;
+pub use self::lists::list::ListCommand;
 pub use self::publish::PublishCommand;
 pub use self::reply::{Error, Reply};
 pub use self::script::ScriptCommand;
-pub use self::set::SetCommand;
-pub use self::sort::SortCommand;
-pub use self::sorted_set::SortedSetCommand;
-pub use self::stream::StreamCommand;
-pub use self::stream_group::GroupCommand;
-pub use self::stream_id::StreamId;
-pub use self::string::StringCommand;
+pub use self::sets::set::SetCommand;
+pub use self::sets::{set, set_algebra};
+pub use self::sorted_sets::sorted_set::SortedSetCommand;
+pub use self::sorted_sets::{score, sorted_algebra, sorted_set};
+pub use self::streams::stream::StreamCommand;
+pub use self::streams::stream_group::GroupCommand;
+pub use self::streams::stream_id::StreamId;
+pub use self::streams::{stream, stream_group, stream_id};
+pub use self::strings::bits::BitCommand;
+pub use self::strings::counter::CounterCommand;
+pub use self::strings::string::StringCommand;
+pub use self::strings::{bits, counter, lcs, string};
+use self::syntax::arguments::Arguments;
+pub use self::syntax::{arguments, number, random, scan};
 
 /// A command on the keyspace, by the type of value it concerns.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -151,7 +136,7 @@ impl Command {
     /// Tells whether it writes and yet gives what stays, so that it can give it again and again.
     #[must_use]
     pub const fn gives_entries(&self) -> bool {
-        use self::stream_group::GroupCommand;
+        use self::streams::stream_group::GroupCommand;
         if let Self::Stream(StreamCommand::Group(command)) = self {
             return matches!(
                 **command,

@@ -1,20 +1,19 @@
 //! The table of commands: what exists, with how many arguments, in which group, and who parses it.
 //!
 //! Owns what `COMMAND` tells about a command, and the errors for an unknown name or a wrong number of words. The rows stand
-//! in the file of their type; those of the door's own commands (connection, server, pub/sub, transactions) in `door.rs`.
+//! in the file of their type; those of the door's own commands (connection, server, pub/sub, transactions) in `port.rs`.
 //! A row named `config|get` is a subcommand. Invariant: a name stands in the table once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
 use std::sync::{LazyLock, OnceLock};
 
-use super::Command;
 use super::arguments::{Arguments, parse_integer};
 use super::reply::Error;
 use super::{
-    bits, blocking, cluster, counter, database, door, expire, field_expire, hash, inspect, key,
-    lcs, list, script, set, set_algebra, sort, sorted_algebra, sorted_set, stream, stream_group,
-    string, unknown_command,
+    Command, bits, blocking, cluster, counter, database, expire, field_expire, hash, inspect, key,
+    lcs, list, port, script, set, set_algebra, sort, sorted_algebra, sorted_set, stream,
+    stream_group, string, unknown_command,
 };
 use bytes::Bytes;
 
@@ -109,9 +108,9 @@ const GROUPS: &[&[Spec]] = &[
     stream_group::SPECS,
     script::SPECS,
     cluster::SPECS,
-    door::CONNECTION,
-    door::SERVER,
-    door::PUBSUB_AND_TRANSACTIONS,
+    port::CONNECTION,
+    port::SERVER,
+    port::PUBSUB_AND_TRANSACTIONS,
 ];
 
 /// A row, and whether it has subcommands.

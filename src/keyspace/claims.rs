@@ -1,6 +1,6 @@
 //! Claims: which session owns a name, under which epoch, and what was saved for it.
 //!
-//! Owns what the commands of `command/claim.rs` do, and how epochs are made. Claims are no keys: no Redis command sees them.
+//! Owns what the commands of `command/extensions/claim.rs` do, and how epochs are made. Claims are no keys: no Redis command sees them.
 //! Invariants: a name has at most one owner; only that owner changes its state; each epoch is above all before it.
 //!
 //! An epoch is a time in microseconds, so it also grows where the log does not go on: over a recovery that loses entries, and when

@@ -1,6 +1,6 @@
 //! What deadline commands do.
 //!
-//! Owns the deadline half of `apply` and `read`; what the commands are stands in `command/expire.rs`, and the kinds of deadlines
+//! Owns the deadline half of `apply` and `read`; what the commands are stands in `command/keys/expire.rs`, and the kinds of deadlines
 //! in `deadline.rs`. Invariant: what is told of time is told by the clocks of the entry or of the read.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! What commands on fields that expire do.
 //!
-//! Owns their half of `apply` and `read`; what the commands are stands in `command/field_expire.rs`, and where deadlines are kept in
+//! Owns their half of `apply` and `read`; what the commands are stands in `command/hashes/field_expire.rs`, and where deadlines are kept in
 //! `fields.rs`. Invariant: a deadline that has passed removes its field at once, and never stands in the hash.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! What hash commands do.
 //!
-//! Owns the hash half of `apply` and `read`; what the commands are stands in `command/hash.rs`. Invariant: a command that
+//! Owns the hash half of `apply` and `read`; what the commands are stands in `command/hashes/hash.rs`. Invariant: a command that
 //! would change nothing does not touch the hash, so that one shared with a snapshot is not copied for it.
 
 use std::sync::Arc;

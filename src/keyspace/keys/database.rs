@@ -1,6 +1,6 @@
 //! What commands on whole databases do.
 //!
-//! Owns their half of `apply` and `read`, the cursor of SCAN included; what they are stands in `command/database.rs`.
+//! Owns their half of `apply` and `read`, the cursor of SCAN included; what they are stands in `command/keys/database.rs`.
 //! Invariant: a key that is there during a whole walk with SCAN is given at least once, whatever comes and goes meanwhile.
 
 use std::sync::Arc;

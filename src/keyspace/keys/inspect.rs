@@ -1,6 +1,6 @@
 //! What commands tell that look behind a key.
 //!
-//! Owns the names of encodings and the estimate of memory; what the commands are stands in `command/inspect.rs`.
+//! Owns the names of encodings and the estimate of memory; what the commands are stands in `command/keys/inspect.rs`.
 //! Invariant: what is told depends on the value alone, so that every node tells the same.
 
 use bytes::Bytes;

@@ -1,6 +1,6 @@
 //! What key commands do.
 //!
-//! Owns the key half of `apply` and `read`; what the commands are stands in `command/key.rs`. Invariant: a key that goes
+//! Owns the key half of `apply` and `read`; what the commands are stands in `command/keys/key.rs`. Invariant: a key that goes
 //! to another name or database takes its deadline and its owners along.
 
 use bytes::Bytes;

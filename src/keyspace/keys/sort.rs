@@ -1,6 +1,6 @@
 //! What SORT does.
 //!
-//! Owns the order of elements and the look behind the keys that BY and GET name; what the command is stands in `command/sort.rs`.
+//! Owns the order of elements and the look behind the keys that BY and GET name; what the command is stands in `command/keys/sort.rs`.
 //! Invariant: a reader sorts element by element, so that others can run in between, and elements that are equal keep their order.
 
 use std::cmp::Ordering;

@@ -1,6 +1,6 @@
 //! What list commands do.
 //!
-//! Owns the list half of `apply` and `read`; what the commands are stands in `command/list.rs`, what waiting ones do in
+//! Owns the list half of `apply` and `read`; what the commands are stands in `command/lists/list.rs`, what waiting ones do in
 //! `waits/blocking.rs`. Invariant: a command that would change nothing does not touch the list, so that one shared with a
 //! snapshot is not copied for it.
 

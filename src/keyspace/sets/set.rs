@@ -1,6 +1,6 @@
 //! What commands on one set do, and SMOVE.
 //!
-//! Owns the set half of `apply` and `read`; what the commands are stands in `command/set.rs`. Invariant: a command that
+//! Owns the set half of `apply` and `read`; what the commands are stands in `command/sets/set.rs`. Invariant: a command that
 //! would change nothing does not touch the set, so that one shared with a snapshot is not copied for it.
 
 use bytes::Bytes;

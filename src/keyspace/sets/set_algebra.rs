@@ -1,6 +1,6 @@
 //! What commands over several sets do: intersection, union, difference.
 //!
-//! Owns the combining; what the commands are stands in `command/set_algebra.rs`. Invariant: every key's type is looked
+//! Owns the combining; what the commands are stands in `command/sets/set_algebra.rs`. Invariant: every key's type is looked
 //! at before anything is answered.
 
 use std::sync::Arc;

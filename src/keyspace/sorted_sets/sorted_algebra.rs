@@ -1,6 +1,6 @@
 //! What commands over several sorted sets do: intersection, union, difference.
 //!
-//! Owns the combining; what the commands are stands in `command/sorted_algebra.rs`. Invariant: every key's type is looked at
+//! Owns the combining; what the commands are stands in `command/sorted_sets/sorted_algebra.rs`. Invariant: every key's type is looked at
 //! before anything is answered.
 
 use std::sync::Arc;

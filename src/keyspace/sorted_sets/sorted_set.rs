@@ -1,6 +1,6 @@
 //! What commands on one sorted set do.
 //!
-//! Owns their half of `apply` and `read`; what the commands are stands in `command/sorted_set.rs`, how members are kept in
+//! Owns their half of `apply` and `read`; what the commands are stands in `command/sorted_sets/sorted_set.rs`, how members are kept in
 //! `members.rs`. Invariant: a command that would change nothing does not touch the sorted set, so that one shared with a snapshot
 //! is not copied for it.
 

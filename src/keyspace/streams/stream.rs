@@ -1,6 +1,6 @@
 //! What commands on streams do.
 //!
-//! Owns their half of `apply` and `read`; what the commands are stands in `command/stream.rs`, how entries are kept in `entries.rs`,
+//! Owns their half of `apply` and `read`; what the commands are stands in `command/streams/stream.rs`, how entries are kept in `entries.rs`,
 //! and what concerns consumer groups in `stream_group.rs`. Invariant: the ID of a new entry is greater than all before it, whatever
 //! the clocks say.
 

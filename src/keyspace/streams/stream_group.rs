@@ -1,6 +1,6 @@
 //! What commands on consumer groups do.
 //!
-//! Owns their half of `apply` and `read`; what the commands are stands in `command/stream_group.rs`, and what is pending in
+//! Owns their half of `apply` and `read`; what the commands are stands in `command/streams/stream_group.rs`, and what is pending in
 //! `group.rs`. How consumers read stands in `read_group.rs`, how they take over in `claim.rs`, and what XINFO tells in
 //! `info.rs`. Invariant: time is counted by the replicated clock, so that no wall clock that is set makes an entry idle.
 

@@ -1,6 +1,6 @@
 //! What counter commands do.
 //!
-//! Owns the counter half of `apply`; what the commands are stands in `command/counter.rs`. Invariant: a sum that cannot
+//! Owns the counter half of `apply`; what the commands are stands in `command/strings/counter.rs`. Invariant: a sum that cannot
 //! be given leaves the key as it was.
 
 use bytes::Bytes;

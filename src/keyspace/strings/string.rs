@@ -1,6 +1,6 @@
 //! What string commands do.
 //!
-//! Owns the string half of `apply` and `read`; what the commands are stands in `command/string.rs`. Invariant: no value
+//! Owns the string half of `apply` and `read`; what the commands are stands in `command/strings/string.rs`. Invariant: no value
 //! that it stores is longer than the limit.
 
 use bytes::{Bytes, BytesMut};

@@ -1,0 +1,119 @@
+//! Commands and entries that change the cluster itself: its shared settings and its feature level.
+//!
+//! Owns their words and their data. What they do stands in `keyspace/cluster.rs`. Invariant: none of them is logged below
+//! [`Level::V0_3`], except the agreement that raises the level.
+
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use super::settings::{Mistake, Setting, Settings};
+use crate::command::arguments::Arguments;
+use crate::command::table::{Rows, Spec};
+use crate::command::{Command, Error, Level};
+
+/// A command on the cluster.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum ClusterCommand {
+    /// Changes shared settings on all nodes: all of them, or none.
+    ///
+    /// ```text
+    /// QUORATE.SET name value [name value ...]
+    /// ```
+    ///
+    /// Reply: `OK`. Cost: one log entry. New heartbeat or election times also move the lead to another voter.
+    Set(Vec<(Setting, u64)>),
+    /// Needs a level and does nothing else. So the cluster rises to that level now, or the error says why it cannot.
+    ///
+    /// ```text
+    /// QUORATE.UPGRADE
+    /// ```
+    ///
+    /// Reply: the feature level.
+    Upgrade(Level),
+}
+
+impl ClusterCommand {
+    /// The feature level that it needs.
+    #[must_use]
+    pub fn level(&self) -> Level {
+        match self {
+            Self::Set(_) => Level::V0_3,
+            Self::Upgrade(level) => Level::V0_3.max(*level),
+        }
+    }
+}
+
+/// What the leader has found all members to agree on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Agreement {
+    /// The feature level from this entry on.
+    pub(crate) level: Level,
+    /// The last configuration that all members had.
+    pub(crate) configured: Settings,
+    /// What the smallest member can take.
+    pub(crate) capacity: Capacity,
+}
+
+/// What a node can take, by settings of its own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Capacity {
+    /// The largest value that its frames carry, in bytes.
+    pub(crate) value_max: u64,
+    /// The largest state that its memory holds, in bytes; `u64::MAX` if its system does not tell.
+    pub(crate) state_max: u64,
+}
+
+impl Capacity {
+    /// What both nodes can take.
+    pub(crate) fn least(self, other: Self) -> Self {
+        Self {
+            value_max: self.value_max.min(other.value_max),
+            state_max: self.state_max.min(other.state_max),
+        }
+    }
+}
+
+const SERVER: Rows = Rows("server");
+const FLAGS: &str = "write admin noscript";
+
+pub(in crate::command) const SPECS: &[Spec] = &[
+    SERVER.keyed("quorate.set", -3, FLAGS, (0, 0, 0), "Changes shared settings.", set),
+    SERVER.keyed("quorate.upgrade", 1, FLAGS, (0, 0, 0), "Raises the feature level.", |_| {
+        Ok(Command::Cluster(ClusterCommand::Upgrade(Level::NEWEST)))
+    }),
+];
+
+fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let refused = |text: String| Error::Text(format!("ERR {text}").into());
+    let mut changes: Vec<(Setting, u64)> = Vec::new();
+    for (name, value) in arguments.pairs()? {
+        let name = String::from_utf8_lossy(name.get(..64).unwrap_or(&name));
+        let Some(setting) = Setting::find(&name) else {
+            let all = Setting::all().map(Setting::name).collect::<Vec<_>>().join(", ");
+            let name = name.escape_debug();
+            return Err(refused(format!("'{name}' is no shared setting; these are: {all}")));
+        };
+        if changes.iter().any(|(other, _)| *other == setting) {
+            return Err(refused(format!("{} is given twice", setting.key())));
+        }
+        let value = setting.parse(&String::from_utf8_lossy(&value));
+        let value = value.and_then(|value| check_range(setting, value));
+        changes.push((setting, value.map_err(|mistake| refused(mistake.to_string()))?));
+    }
+    Ok(Command::Cluster(ClusterCommand::Set(changes)))
+}
+
+/// Refuses times with which a cluster might not get the leader or the sessions to take them back.
+fn check_range(setting: Setting, value: u64) -> Result<u64, Mistake> {
+    let time = Duration::from_nanos(value);
+    let allowed = if setting == Setting::ElectionTimeoutMax && time > Duration::from_secs(60) {
+        "at most 60s"
+    } else if setting == Setting::SessionTimeout && time < Duration::from_millis(200) {
+        "at least 200ms"
+    } else {
+        return Ok(value);
+    };
+    Err(Mistake::Range { key: setting.key(), found: setting.show(value), allowed })
+}

@@ -1,0 +1,378 @@
+//! Commands on fields that expire, as data: their grammar, their rows in the table, their parsers.
+//!
+//! Owns what HEXPIRE, HTTL, HSETEX and their kin are. What they do stands in `keyspace/hashes/field_expire.rs`. Invariant: a parsed command
+//! names at least one field. Source: Redis 8.0.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::expire::{Expiry, Replace, Unit};
+use crate::command::reply::Error;
+use crate::command::string::{Condition, Lifetime};
+use crate::command::table::{Rows, Spec};
+use crate::command::{Command, HashCommand};
+
+/// The latest instant at which a field can expire: in the year 4199. Source: Redis 8.0, `HFE_MAX_ABS_TIME_MSEC`.
+const AT_MAX: i64 = (1 << 46) - 1;
+
+/// A command on fields that expire.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum FieldCommand {
+    /// Gives fields a deadline; one that has passed removes them.
+    ///
+    /// ```text
+    /// HEXPIRE key seconds [NX | XX | GT | LT] FIELDS count field …    HPEXPIRE key ms …
+    /// HEXPIREAT key unix-seconds …                                    HPEXPIREAT key unix-ms …
+    /// ```
+    ///
+    /// Reply: for each field 1 if it was set, 2 if the field went, 0 if the condition did not hold, -2 without the field.
+    /// Cost: O(log fields) a field. Source: <https://redis.io/commands/hexpire>, Redis 8.0.
+    Expire {
+        /// The key.
+        key: Bytes,
+        /// The fields.
+        fields: Vec<Bytes>,
+        /// The deadline.
+        expiry: Expiry,
+        /// Which deadlines it replaces.
+        replace: Replace,
+    },
+    /// Takes the deadlines of fields away.
+    ///
+    /// ```text
+    /// HPERSIST key FIELDS count field …
+    /// ```
+    ///
+    /// Reply: for each field 1, or -1 if it had none, -2 without the field. Cost: O(log fields) a field.
+    /// Source: <https://redis.io/commands/hpersist>, Redis 8.0.
+    Persist {
+        /// The key.
+        key: Bytes,
+        /// The fields.
+        fields: Vec<Bytes>,
+    },
+    /// Tells how long fields have left.
+    ///
+    /// ```text
+    /// HTTL key FIELDS count field …    HPTTL key FIELDS count field …
+    /// ```
+    ///
+    /// Reply: for each field the time, rounded up to seconds by HTTL; -1 without a deadline, -2 without the field.
+    /// Cost: O(1) a field. Source: <https://redis.io/commands/httl>, Redis 8.0.
+    Left {
+        /// The key.
+        key: Bytes,
+        /// The fields.
+        fields: Vec<Bytes>,
+        /// The unit of the reply.
+        unit: Unit,
+    },
+    /// Tells when fields expire.
+    ///
+    /// ```text
+    /// HEXPIRETIME key FIELDS count field …    HPEXPIRETIME key FIELDS count field …
+    /// ```
+    ///
+    /// Reply: for each field the instant since the Unix epoch; -1 without a deadline, -2 without the field.
+    /// Cost: O(1) a field. Source: <https://redis.io/commands/hexpiretime>, Redis 8.0.
+    Instant {
+        /// The key.
+        key: Bytes,
+        /// The fields.
+        fields: Vec<Bytes>,
+        /// The unit of the reply.
+        unit: Unit,
+    },
+    /// Gives values and sets the deadlines of their fields.
+    ///
+    /// ```text
+    /// HGETEX key [EX seconds | PX ms | EXAT unix-seconds | PXAT unix-ms | PERSIST] FIELDS count field …
+    /// ```
+    ///
+    /// Reply: an array of values or nil. Without an option it is HMGET. Cost: O(log fields) a field.
+    /// Source: <https://redis.io/commands/hgetex>, Redis 8.0.
+    GetAndExpire {
+        /// The key.
+        key: Bytes,
+        /// The fields.
+        fields: Vec<Bytes>,
+        /// The deadline; none takes it away.
+        expiry: Option<Expiry>,
+    },
+    /// Sets fields with a deadline.
+    ///
+    /// ```text
+    /// HSETEX key [FNX | FXX] [EX seconds | PX ms | EXAT unix-seconds | PXAT unix-ms | KEEPTTL]
+    ///     FIELDS count field value …
+    /// ```
+    ///
+    /// Reply: 1, or 0 if some field is there (FNX) or is not (FXX). Cost: O(log fields) a field.
+    /// Source: <https://redis.io/commands/hsetex>, Redis 8.0.
+    Set {
+        /// The key.
+        key: Bytes,
+        /// Fields with their values.
+        pairs: Vec<(Bytes, Bytes)>,
+        /// Whether they are set at all.
+        condition: Condition,
+        /// What becomes of their deadlines.
+        lifetime: Lifetime,
+    },
+    /// Gives values and removes their fields.
+    ///
+    /// ```text
+    /// HGETDEL key FIELDS count field …
+    /// ```
+    ///
+    /// Reply: an array of values or nil. Cost: O(1) a field. Source: <https://redis.io/commands/hgetdel>, Redis 8.0.
+    Take {
+        /// The key.
+        key: Bytes,
+        /// The fields.
+        fields: Vec<Bytes>,
+    },
+}
+
+impl FieldCommand {
+    /// Tells whether it may change the state.
+    #[must_use]
+    pub const fn is_write(&self) -> bool {
+        match self {
+            Self::Expire { .. }
+            | Self::Persist { .. }
+            | Self::GetAndExpire { .. }
+            | Self::Set { .. }
+            | Self::Take { .. } => true,
+            Self::Left { .. } | Self::Instant { .. } => false,
+        }
+    }
+}
+
+const ROWS: Rows = Rows("hash");
+const READ: &str = "readonly fast";
+const WRITE: &str = "write fast";
+
+pub(in crate::command) const SPECS: &[Spec] = &[
+    ROWS.row("hexpire", -6, WRITE, "Lets fields expire in so many seconds.", expire),
+    ROWS.row("hpexpire", -6, WRITE, "Lets fields expire in so many milliseconds.", expire),
+    ROWS.row("hexpireat", -6, WRITE, "Lets fields expire at a second of Unix time.", expire),
+    ROWS.row("hpexpireat", -6, WRITE, "Lets fields expire at a millisecond of Unix time.", expire),
+    ROWS.row("hpersist", -5, WRITE, "Takes the deadlines of fields away.", whole),
+    ROWS.row("httl", -5, READ, "Tells how many seconds fields have left.", whole),
+    ROWS.row("hpttl", -5, READ, "Tells how many milliseconds fields have left.", whole),
+    ROWS.row("hexpiretime", -5, READ, "Tells at which second fields expire.", whole),
+    ROWS.row("hpexpiretime", -5, READ, "Tells at which millisecond fields expire.", whole),
+    ROWS.row("hgetex", -5, WRITE, "Gives values and sets the deadlines of their fields.", get),
+    ROWS.row("hsetex", -6, "write denyoom fast", "Sets fields with a deadline.", set),
+    ROWS.row("hgetdel", -5, WRITE, "Gives values and removes their fields.", whole),
+];
+
+const fn done(command: FieldCommand) -> Result<Command, Error> {
+    Ok(Command::Hash(HashCommand::Timed(command)))
+}
+
+/// Checks a time as all these commands do; `name` is for the error.
+fn expiry(name: &str, amount: &[u8], unit: Unit, is_absolute: bool) -> Result<Expiry, Error> {
+    let amount = parse_integer(amount).ok_or(Error::NotInteger)?;
+    if amount < 0 {
+        return Err(Error::text("ERR invalid expire time, must be >= 0"));
+    }
+    let expiry = Expiry::new(name, amount, unit, is_absolute)?;
+    let (Expiry::After(millis) | Expiry::At(millis)) = expiry;
+    if millis > AT_MAX { Err(Error::InvalidExpire(name.to_owned())) } else { Ok(expiry) }
+}
+
+fn expire(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, amount, name) = (arguments.take()?, arguments.take()?, arguments.name());
+    let unit = if name.starts_with("hp") { Unit::Milliseconds } else { Unit::Seconds };
+    let expiry = expiry(name, &amount, unit, name.ends_with("at"))?;
+    let (mut fields, mut replace) = (None, None);
+    while !arguments.is_empty() {
+        if arguments.keyword("fields") {
+            if fields.is_some() {
+                return Err(Error::text("ERR FIELDS keyword specified multiple times"));
+            }
+            if arguments.len() < 2 {
+                let text = "ERR FIELDS requires at least numfields and one field argument";
+                return Err(Error::text(text));
+            }
+            let no_count = Error::text("ERR Parameter `numFields` should be greater than 0");
+            fields = Some(counted(arguments, 1, no_count)?);
+            continue;
+        }
+        let conditions = [
+            ("nx", Replace::Absent),
+            ("xx", Replace::Present),
+            ("gt", Replace::Earlier),
+            ("lt", Replace::Later),
+        ];
+        let found = conditions.into_iter().find(|(word, _)| arguments.keyword(word));
+        let Some((_, condition)) = found else {
+            return Err(unknown(&arguments.take()?));
+        };
+        if replace.is_some_and(|there| there != condition) {
+            // Redis looks at what else is wrong first.
+            replace = Some(Replace::PresentLater);
+        } else {
+            replace = Some(condition);
+        }
+    }
+    let fields = fields.ok_or(Error::text("ERR missing FIELDS argument"))?;
+    if replace == Some(Replace::PresentLater) {
+        return Err(Error::text("ERR Multiple condition flags specified"));
+    }
+    let replace = replace.unwrap_or(Replace::Always);
+    done(FieldCommand::Expire { key, fields, expiry, replace })
+}
+
+fn unknown(argument: &[u8]) -> Error {
+    Error::Text(format!("ERR unknown argument: {}", String::from_utf8_lossy(argument)).into())
+}
+
+/// Takes a number of fields, or of fields with their values, and then so many; something may follow.
+fn counted(
+    arguments: &mut Arguments<'_>,
+    words_each: usize,
+    no_count: Error,
+) -> Result<Vec<Bytes>, Error> {
+    let count = parse_integer(&arguments.take()?);
+    let count = count.filter(|count| (1..=i32::MAX.into()).contains(count));
+    let count = count.and_then(|count| usize::try_from(count).ok()).ok_or(no_count)?;
+    let count = count.saturating_mul(words_each);
+    if count > arguments.len() {
+        return Err(Error::text("ERR wrong number of arguments"));
+    }
+    (0..count).map(|_| arguments.take()).collect()
+}
+
+/// ```text
+/// FIELDS count field …
+/// ```
+fn fields(arguments: &mut Arguments<'_>) -> Result<Vec<Bytes>, Error> {
+    if !arguments.keyword("fields") {
+        let text = "ERR Mandatory argument FIELDS is missing or not at the right position";
+        return Err(Error::text(text));
+    }
+    let count = parse_integer(&arguments.take()?).filter(|count| *count > 0);
+    let count = count.ok_or(Error::text("ERR Number of fields must be a positive integer"))?;
+    let fields = arguments.remaining();
+    if usize::try_from(count).ok() != Some(fields.len()) {
+        let text = "ERR The `numfields` parameter must match the number of arguments";
+        return Err(Error::text(text));
+    }
+    Ok(fields)
+}
+
+/// One key and fields, nothing else.
+fn whole(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, fields) = (arguments.take()?, fields(arguments)?);
+    let (seconds, millis) = (Unit::Seconds, Unit::Milliseconds);
+    done(match arguments.name() {
+        "hpersist" => FieldCommand::Persist { key, fields },
+        "hgetdel" => FieldCommand::Take { key, fields },
+        "httl" => FieldCommand::Left { key, fields, unit: seconds },
+        "hpttl" => FieldCommand::Left { key, fields, unit: millis },
+        "hexpiretime" => FieldCommand::Instant { key, fields, unit: seconds },
+        _ => FieldCommand::Instant { key, fields, unit: millis },
+    })
+}
+
+/// Takes a word that tells a time and what it means: its unit, and whether it is Unix time.
+fn time_word(arguments: &mut Arguments<'_>) -> Option<(Unit, bool)> {
+    let words = [
+        ("ex", (Unit::Seconds, false)),
+        ("px", (Unit::Milliseconds, false)),
+        ("exat", (Unit::Seconds, true)),
+        ("pxat", (Unit::Milliseconds, true)),
+    ];
+    words.into_iter().find(|(word, _)| arguments.keyword(word)).map(|(_, means)| means)
+}
+
+/// What stands behind the key of HGETEX and HSETEX, in any order.
+#[derive(Default)]
+struct Options {
+    /// The fields; behind each its value for HSETEX.
+    words: Vec<Bytes>,
+    time: Option<Time>,
+    condition: Option<Condition>,
+}
+
+enum Time {
+    Until(Expiry),
+    /// PERSIST of HGETEX, KEEPTTL of HSETEX.
+    Other,
+}
+
+fn options(arguments: &mut Arguments<'_>, is_set: bool) -> Result<Options, Error> {
+    let mut options = Options::default();
+    while !arguments.is_empty() {
+        if arguments.keyword("fields") {
+            if !options.words.is_empty() {
+                return Err(Error::text("ERR FIELDS keyword specified multiple times"));
+            }
+            let no_count = Error::text("ERR invalid number of fields");
+            options.words = counted(arguments, if is_set { 2 } else { 1 }, no_count)?;
+            continue;
+        }
+        let word = time_word(arguments);
+        if word.is_some() || arguments.keyword(if is_set { "keepttl" } else { "persist" }) {
+            if options.time.is_some() {
+                return Err(Error::text(match is_set {
+                    true => {
+                        "ERR Only one of EX, PX, EXAT, PXAT or KEEPTTL arguments can be specified"
+                    }
+                    false => {
+                        "ERR Only one of EX, PX, EXAT, PXAT or PERSIST arguments can be specified"
+                    }
+                }));
+            }
+            options.time = Some(match word {
+                None => Time::Other,
+                Some(_) if arguments.is_empty() => {
+                    return Err(Error::text("ERR missing expire time"));
+                }
+                Some((unit, is_absolute)) => {
+                    let amount = arguments.take()?;
+                    Time::Until(expiry(arguments.name(), &amount, unit, is_absolute)?)
+                }
+            });
+            continue;
+        }
+        let conditions = [("fnx", Condition::Missing), ("fxx", Condition::Present)];
+        let found = conditions.into_iter().find(|(word, _)| is_set && arguments.keyword(word));
+        let Some((_, found)) = found else { return Err(unknown(&arguments.take()?)) };
+        if options.condition.replace(found).is_some() {
+            let text = "ERR Only one of FXX or FNX arguments can be specified";
+            return Err(Error::text(text));
+        }
+    }
+    if options.words.is_empty() {
+        return Err(Error::text("ERR missing FIELDS argument"));
+    }
+    Ok(options)
+}
+
+fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, Options { words: fields, time, .. }) =
+        (arguments.take()?, options(arguments, false)?);
+    let expiry = match time {
+        None => return Ok(Command::Hash(HashCommand::GetEach { key, fields })),
+        Some(Time::Other) => None,
+        Some(Time::Until(expiry)) => Some(expiry),
+    };
+    done(FieldCommand::GetAndExpire { key, fields, expiry })
+}
+
+fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, options) = (arguments.take()?, options(arguments, true)?);
+    let (pairs, _) = options.words.as_chunks::<2>();
+    let pairs = pairs.iter().map(|[field, value]| (field.clone(), value.clone())).collect();
+    let condition = options.condition.unwrap_or(Condition::Always);
+    let lifetime = match options.time {
+        None => Lifetime::Endless,
+        Some(Time::Other) => Lifetime::Keep,
+        Some(Time::Until(expiry)) => Lifetime::Until(expiry),
+    };
+    done(FieldCommand::Set { key, pairs, condition, lifetime })
+}

@@ -1,0 +1,294 @@
+//! Key commands as data: their grammar, their row in the table, their parser.
+//!
+//! Owns what DEL, RENAME, COPY, DUMP and their kin are: what concerns a key whatever it holds. What they do stands in
+//! `keyspace/keys/key.rs`. Invariant: a database number in a parsed command exists.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use super::expire::{Expiry, Unit};
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::entry::DATABASES;
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
+use crate::rdb;
+
+/// A command on keys of any type.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum KeyCommand {
+    /// Takes keys away.
+    ///
+    /// ```text
+    /// DEL key [key …]    UNLINK key [key …]
+    /// ```
+    ///
+    /// Reply: how many there were. Cost: O(keys + elements). Source: <https://redis.io/commands/del>, Redis 7.2.
+    Delete {
+        /// The keys.
+        keys: Vec<Bytes>,
+    },
+    /// Counts which keys exist; one that stands twice counts twice.
+    ///
+    /// ```text
+    /// EXISTS key [key …]    TOUCH key [key …]
+    /// ```
+    ///
+    /// Reply: how many. Cost: O(keys). Source: <https://redis.io/commands/exists>, Redis 7.2.
+    Exists {
+        /// The keys.
+        keys: Vec<Bytes>,
+    },
+    /// Names the type of a key.
+    ///
+    /// ```text
+    /// TYPE key
+    /// ```
+    ///
+    /// Reply: `string`, `list`, `set`, `hash` or `none`. Cost: O(1).
+    /// Source: <https://redis.io/commands/type>, Redis 7.2.
+    Type {
+        /// The key.
+        key: Bytes,
+    },
+    /// Gives a key, with its deadline, another name.
+    ///
+    /// ```text
+    /// RENAME key new-key    RENAMENX key new-key
+    /// ```
+    ///
+    /// Reply: `OK`, or for RENAMENX 1, or 0 if the new name is taken; an error if there is no such key. Cost: O(1).
+    /// Source: <https://redis.io/commands/rename>, Redis 7.2.
+    Rename {
+        /// The key.
+        from: Bytes,
+        /// Its new name.
+        to: Bytes,
+        /// Whether the new name must be free (RENAMENX).
+        only_new: bool,
+    },
+    /// Copies a key with its deadline.
+    ///
+    /// ```text
+    /// COPY key new-key [DB number] [REPLACE]
+    /// ```
+    ///
+    /// Reply: 1 if it was copied, 0 if there is no such key or the other name is taken. Cost: O(1); elements are shared
+    /// until either is written. Source: <https://redis.io/commands/copy>, Redis 7.2.
+    Copy {
+        /// The key.
+        from: Bytes,
+        /// The name of the copy.
+        to: Bytes,
+        /// The database of the copy, if another one.
+        database: Option<u8>,
+        /// Whether the other name may be taken.
+        replace: bool,
+    },
+    /// Moves a key with its deadline to another database.
+    ///
+    /// ```text
+    /// MOVE key number
+    /// ```
+    ///
+    /// Reply: 1 if it was moved, 0 if there is no such key or one of that name is there. Cost: O(1).
+    /// Source: <https://redis.io/commands/move>, Redis 7.2.
+    Move {
+        /// The key.
+        key: Bytes,
+        /// The other database.
+        database: u8,
+    },
+    /// Gives a value in Redis' own format.
+    ///
+    /// ```text
+    /// DUMP key
+    /// ```
+    ///
+    /// Reply: the bytes that RESTORE takes, here and in Redis; nil without a key. Cost: O(elements).
+    /// Source: <https://redis.io/commands/dump>, Redis 7.2.
+    Dump {
+        /// The key.
+        key: Bytes,
+    },
+    /// Puts a value that DUMP gave, here or in Redis.
+    ///
+    /// ```text
+    /// RESTORE key ms payload [REPLACE] [ABSTTL] [IDLETIME seconds] [FREQ frequency]
+    /// ```
+    ///
+    /// Reply: `OK`. How often and when a key was used is not kept. Cost: O(elements); the log holds them uncompressed.
+    /// Source: <https://redis.io/commands/restore>, Redis 7.2.
+    Restore {
+        /// The key.
+        key: Bytes,
+        /// What it is to hold.
+        value: Box<rdb::Value>,
+        /// When it expires, if ever.
+        expiry: Option<Expiry>,
+        /// Whether the key may exist.
+        replace: bool,
+    },
+}
+
+impl KeyCommand {
+    /// Tells whether it may change the state.
+    #[must_use]
+    pub const fn is_write(&self) -> bool {
+        match self {
+            Self::Delete { .. }
+            | Self::Rename { .. }
+            | Self::Copy { .. }
+            | Self::Move { .. }
+            | Self::Restore { .. } => true,
+            Self::Exists { .. } | Self::Type { .. } | Self::Dump { .. } => false,
+        }
+    }
+}
+
+const ROWS: Rows = Rows("generic");
+
+const ALL: (i8, i8, i8) = (1, -1, 1);
+
+pub(in crate::command) const SPECS: &[Spec] = &[
+    ROWS.keyed("del", -2, "write", ALL, "Deletes keys.", delete),
+    ROWS.keyed("unlink", -2, "write fast", ALL, "Deletes keys.", delete),
+    ROWS.keyed("exists", -2, "readonly fast", ALL, "Counts which keys exist.", exists),
+    ROWS.keyed("touch", -2, "readonly fast", ALL, "Counts which keys exist.", exists),
+    ROWS.keyed("type", 2, "readonly fast", (1, 1, 1), "Names the type of a key.", kind),
+    ROWS.keyed("rename", 3, "write", (1, 2, 1), "Renames a key.", rename),
+    ROWS.keyed(
+        "renamenx",
+        3,
+        "write fast",
+        (1, 2, 1),
+        "Renames a key if the new name is free.",
+        rename,
+    ),
+    ROWS.keyed("copy", -3, "write denyoom", (1, 2, 1), "Copies a key.", copy),
+    ROWS.keyed("move", 3, "write fast", (1, 1, 1), "Moves a key to another database.", move_to),
+    ROWS.row("dump", 2, "readonly", "Gives a value in the format of Redis.", dump),
+    ROWS.row("restore", -4, "write denyoom", "Puts a value in the format of Redis.", restore),
+];
+
+fn delete(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    Ok(Command::Key(KeyCommand::Delete { keys: arguments.remaining() }))
+}
+
+fn exists(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    Ok(Command::Key(KeyCommand::Exists { keys: arguments.remaining() }))
+}
+
+fn kind(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    Ok(Command::Key(KeyCommand::Type { key: arguments.take()? }))
+}
+
+fn rename(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let only_new = arguments.name() == "renamenx";
+    let (from, to) = (arguments.take()?, arguments.take()?);
+    Ok(Command::Key(KeyCommand::Rename { from, to, only_new }))
+}
+
+fn copy(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (from, to) = (arguments.take()?, arguments.take()?);
+    let (mut database, mut replace) = (None, false);
+    while !arguments.is_empty() {
+        if arguments.keyword("replace") {
+            replace = true;
+        } else if arguments.keyword("db") && !arguments.is_empty() {
+            database = Some(database_number(arguments.integer()?)?);
+        } else {
+            return Err(Error::Syntax);
+        }
+    }
+    Ok(Command::Key(KeyCommand::Copy { from, to, database, replace }))
+}
+
+fn move_to(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let key = arguments.take()?;
+    let database = database_number(arguments.integer()?)?;
+    Ok(Command::Key(KeyCommand::Move { key, database }))
+}
+
+fn dump(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    Ok(Command::Key(KeyCommand::Dump { key: arguments.take()? }))
+}
+
+/// What one payload may become: a few compressed bytes can stand for many.
+const RESTORED_MAX: rdb::Limits =
+    rdb::Limits { bytes: 64 * 1024 * 1024, elements: 4 * 1024 * 1024 };
+
+/// The key of a `RESTORE` that does not parse, if Redis says `BUSYKEY` instead when that key exists: it looks at the key after the
+/// options, and before the time and the payload.
+pub(crate) fn key_before_payload(words: &[Bytes]) -> Option<Bytes> {
+    let [name, key, _, _, options @ ..] = words else { return None };
+    let is_restore = name.eq_ignore_ascii_case(b"restore");
+    let keeps_key = is_restore
+        && matches!(restore_options(&mut Arguments::new("restore", options)), Ok((false, _)));
+    keeps_key.then(|| key.clone())
+}
+
+/// The refusal of a `RESTORE` whose key exists.
+pub(crate) const fn busy_key() -> Error {
+    Error::text("BUSYKEY Target key name already exists.")
+}
+
+/// Whether `RESTORE` may replace its key, and whether its time is absolute.
+fn restore_options(arguments: &mut Arguments<'_>) -> Result<(bool, bool), Error> {
+    let (mut replace, mut is_absolute, mut is_used) = (false, false, false);
+    while !arguments.is_empty() {
+        if arguments.keyword("replace") {
+            replace = true;
+        } else if arguments.keyword("absttl") {
+            is_absolute = true;
+        } else if !is_used && arguments.len() > 1 && arguments.keyword("idletime") {
+            is_used = true;
+            if arguments.integer()? < 0 {
+                return Err(Error::text("ERR Invalid IDLETIME value, must be >= 0"));
+            }
+        } else if !is_used && arguments.len() > 1 && arguments.keyword("freq") {
+            is_used = true;
+            if u8::try_from(arguments.integer()?).is_err() {
+                return Err(Error::text("ERR Invalid FREQ value, must be >= 0 and <= 255"));
+            }
+        } else {
+            return Err(Error::Syntax);
+        }
+    }
+    Ok((replace, is_absolute))
+}
+
+fn restore(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, millis, payload) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    let (replace, is_absolute) = restore_options(arguments)?;
+    let millis = parse_integer(&millis).ok_or(Error::NotInteger)?;
+    if millis < 0 {
+        return Err(Error::text("ERR Invalid TTL value, must be >= 0"));
+    }
+    let expiry = match millis {
+        0 => None,
+        _ => Some(Expiry::new(arguments.name(), millis, Unit::Milliseconds, is_absolute)?),
+    };
+    let value = rdb::restore(&payload, RESTORED_MAX).map_err(|error| match error {
+        rdb::Error::Version { found: 1.., .. } => {
+            Error::Text(format!("ERR DUMP payload version or checksum are wrong: {error}").into())
+        }
+        rdb::Error::Version { .. } => Error::text("ERR DUMP payload version or checksum are wrong"),
+        rdb::Error::Damaged { .. } | rdb::Error::Short { .. } | rdb::Error::Io { .. } => {
+            Error::text("ERR Bad data format")
+        }
+        rdb::Error::Module { .. } | rdb::Error::Unknown { .. } | rdb::Error::TooLarge { .. } => {
+            Error::Text(format!("ERR Bad data format: {error}").into())
+        }
+    })?;
+    Ok(Command::Key(KeyCommand::Restore { key, value: Box::new(value), expiry, replace }))
+}
+
+/// Checks the number of a database, as `SELECT` does too.
+///
+/// # Errors
+/// [`Error::DatabaseOutOfRange`] unless it is below [`DATABASES`].
+pub fn database_number(number: i64) -> Result<u8, Error> {
+    let number = u8::try_from(number).ok().filter(|number| *number < DATABASES);
+    number.ok_or(Error::DatabaseOutOfRange)
+}

@@ -1,0 +1,4 @@
+//! Commands on lists.
+
+pub mod list;
+pub(super) mod parse;

@@ -1,0 +1,4 @@
+//! Commands on one set and on several sets.
+
+pub mod set;
+pub mod set_algebra;

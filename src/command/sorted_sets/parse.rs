@@ -1,0 +1,278 @@
+//! How the words of a command on sorted sets are read.
+//!
+//! Owns the parsers behind the rows of `sorted_set.rs`. Invariant: an error is the one that Redis finds first.
+
+use std::ops::Bound;
+
+use bytes::Bytes;
+
+use super::score::{parse_end, parse_score};
+use super::sorted_set::{Condition, Query, Side, SortedSetCommand, Span};
+use crate::command::arguments::Arguments;
+use crate::command::blocking::{BlockingCommand, parse_timeout};
+use crate::command::lists::parse::count_of_pop;
+use crate::command::random::{positive_count, signed_count};
+use crate::command::reply::Error;
+use crate::command::scan::Page;
+use crate::command::{Command, ListCommand};
+
+const fn done(command: SortedSetCommand) -> Result<Command, Error> {
+    Ok(Command::SortedSet(command))
+}
+
+/// ZADD and ZINCRBY.
+pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let key = arguments.take()?;
+    let mut is_increment = arguments.name() == "zincrby";
+    let (mut new, mut old, mut greater, mut less) = (false, false, false, false);
+    let mut count_changed = false;
+    loop {
+        let option = if arguments.keyword("nx") {
+            &mut new
+        } else if arguments.keyword("xx") {
+            &mut old
+        } else if arguments.keyword("gt") {
+            &mut greater
+        } else if arguments.keyword("lt") {
+            &mut less
+        } else if arguments.keyword("ch") {
+            &mut count_changed
+        } else if arguments.keyword("incr") {
+            &mut is_increment
+        } else {
+            break;
+        };
+        *option = true;
+    }
+    let members = arguments.pairs().map_err(|_| Error::Syntax)?;
+    if new && old {
+        return Err(Error::text("ERR XX and NX options at the same time are not compatible"));
+    }
+    if (new && (greater || less)) || (greater && less) {
+        return Err(Error::text(
+            "ERR GT, LT, and/or NX options at the same time are not compatible",
+        ));
+    }
+    if is_increment && members.len() > 1 {
+        return Err(Error::text("ERR INCR option supports a single increment-element pair"));
+    }
+    let members = members.into_iter().map(|(score, member)| Some((parse_score(&score)?, member)));
+    let mut members = members.collect::<Option<Vec<_>>>().ok_or(Error::NotFloat)?;
+    let condition = Condition {
+        is_there: (new || old).then_some(old),
+        is_greater: (greater || less).then_some(greater),
+    };
+    done(match members.pop_if(|_| is_increment) {
+        Some((increment, member)) => {
+            SortedSetCommand::Increment { key, member, increment, condition }
+        }
+        None => SortedSetCommand::Add { key, members, condition, count_changed },
+    })
+}
+
+pub(crate) fn remove(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, members) = (arguments.take()?, arguments.remaining());
+    done(SortedSetCommand::Remove { key, members })
+}
+
+/// ZCOUNT, ZLEXCOUNT and ZREMRANGEBY…
+pub(crate) fn span(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, min, max) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    done(match arguments.name() {
+        "zcount" => SortedSetCommand::Count { key, span: scores(&min, &max)? },
+        "zlexcount" => SortedSetCommand::Count { key, span: members(&min, &max)? },
+        "zremrangebyscore" => SortedSetCommand::RemoveSpan { key, span: scores(&min, &max)? },
+        "zremrangebylex" => SortedSetCommand::RemoveSpan { key, span: members(&min, &max)? },
+        _ => SortedSetCommand::RemoveSpan { key, span: ranks(&min, &max)? },
+    })
+}
+
+fn ranks(start: &[u8], stop: &[u8]) -> Result<Span, Error> {
+    let rank = |text| crate::command::arguments::parse_integer(text).ok_or(Error::NotInteger);
+    Ok(Span::Ranks(rank(start)?, rank(stop)?))
+}
+
+fn scores(min: &[u8], max: &[u8]) -> Result<Span, Error> {
+    let end = |text: &[u8]| {
+        let (text, bound): (_, fn(f64) -> Bound<f64>) =
+            text.strip_prefix(b"(").map_or((text, Bound::Included), |text| (text, Bound::Excluded));
+        parse_end(text).map(bound).ok_or(Error::text("ERR min or max is not a float"))
+    };
+    Ok(Span::Scores(end(min)?, end(max)?))
+}
+
+fn members(min: &Bytes, max: &Bytes) -> Result<Span, Error> {
+    let end = |text: &Bytes| match &text[..] {
+        b"-" | b"+" => Ok(Bound::Unbounded),
+        [b'(', ..] => Ok(Bound::Excluded(text.slice(1..))),
+        [b'[', ..] => Ok(Bound::Included(text.slice(1..))),
+        _ => Err(Error::text("ERR min or max not valid string range item")),
+    };
+    let (first, last) = (end(min)?, end(max)?);
+    // Nothing stands behind the greatest member, or before the least.
+    let is_empty = min == "+" || max == "-";
+    Ok(if is_empty { Span::Ranks(1, 0) } else { Span::Members(first, last) })
+}
+
+fn side(is_lowest: bool) -> Side {
+    if is_lowest { Side::Lowest } else { Side::Highest }
+}
+
+pub(crate) fn pop(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, side) = (arguments.take()?, side(arguments.name() == "zpopmin"));
+    if arguments.len() > 1 {
+        return Err(Error::Syntax);
+    }
+    let count = if arguments.is_empty() { None } else { Some(positive_count(arguments)?) };
+    done(SortedSetCommand::Pop { key, side, count })
+}
+
+/// Reads `numkeys key [key …] <MIN | MAX> [COUNT count]`.
+fn first_of(arguments: &mut Arguments<'_>) -> Result<(Vec<Bytes>, Side, u64), Error> {
+    let keys = arguments.counted_keys(Error::Syntax)?;
+    let is_lowest = arguments.keyword("min");
+    if !is_lowest && !arguments.keyword("max") {
+        return Err(Error::Syntax);
+    }
+    Ok((keys, side(is_lowest), count_of_pop(arguments)?))
+}
+
+pub(crate) fn pop_first(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (keys, side, count) = first_of(arguments)?;
+    done(SortedSetCommand::PopFirst { keys, side, count })
+}
+
+/// BZPOPMIN and BZPOPMAX.
+pub(crate) fn wait(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let side = side(arguments.name() == "bzpopmin");
+    let mut keys = arguments.remaining();
+    let timeout = keys.pop().filter(|_| !keys.is_empty()).ok_or_else(|| arguments.wrong_arity())?;
+    let timeout = parse_timeout(&timeout)?;
+    let command = BlockingCommand::PopSorted { keys, side, count: None, timeout };
+    Ok(Command::List(ListCommand::Blocking(command)))
+}
+
+/// BZMPOP.
+pub(crate) fn wait_for_first(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let timeout = arguments.take()?;
+    let (keys, side, count) = first_of(arguments)?;
+    let (count, timeout) = (Some(count), parse_timeout(&timeout)?);
+    let command = BlockingCommand::PopSorted { keys, side, count, timeout };
+    Ok(Command::List(ListCommand::Blocking(command)))
+}
+
+pub(crate) fn store_range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (destination, source) = (arguments.take()?, arguments.take()?);
+    let (query, _) = query(arguments)?;
+    done(SortedSetCommand::StoreRange { destination, source, query })
+}
+
+pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let key = arguments.take()?;
+    let (query, with_scores) = query(arguments)?;
+    done(SortedSetCommand::Range { key, query, with_scores })
+}
+
+/// What ranges are measured by.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum By {
+    Rank,
+    Score,
+    Member,
+}
+
+/// Reads `min max` and the options behind them; tells whether scores are wanted too. The older names of ZRANGE say what their
+/// ends are, and which comes first.
+fn query(arguments: &mut Arguments<'_>) -> Result<(Box<Query>, bool), Error> {
+    let (first, second) = (arguments.take()?, arguments.take()?);
+    let name = arguments.name();
+    let is_free = matches!(name, "zrange" | "zrangestore");
+    let (mut is_reversed, mut with_scores) = (name.starts_with("zrev"), false);
+    let (mut by, mut is_by_free) = match name {
+        _ if name.ends_with("byscore") => (By::Score, false),
+        _ if name.ends_with("bylex") => (By::Member, false),
+        _ => (By::Rank, is_free),
+    };
+    let (mut offset, mut limit) = (0, -1);
+    while !arguments.is_empty() {
+        if name != "zrangestore" && arguments.keyword("withscores") {
+            with_scores = true;
+        } else if arguments.len() > 2 && arguments.keyword("limit") {
+            (offset, limit) = (arguments.integer()?, arguments.integer()?);
+        } else if is_free && !is_reversed && arguments.keyword("rev") {
+            is_reversed = true;
+        } else if is_by_free && arguments.keyword("bylex") {
+            (by, is_by_free) = (By::Member, false);
+        } else if is_by_free && arguments.keyword("byscore") {
+            (by, is_by_free) = (By::Score, false);
+        } else {
+            return Err(Error::Syntax);
+        }
+    }
+    if limit != -1 && by == By::Rank {
+        return Err(Error::text(
+            "ERR syntax error, LIMIT is only supported in combination with either BYSCORE or BYLEX",
+        ));
+    }
+    if with_scores && by == By::Member {
+        return Err(Error::text(
+            "ERR syntax error, WITHSCORES not supported in combination with BYLEX",
+        ));
+    }
+    let (min, max) = if is_reversed { (&second, &first) } else { (&first, &second) };
+    let span = match by {
+        By::Rank => ranks(&first, &second)?,
+        By::Score => scores(min, max)?,
+        By::Member => members(min, max)?,
+    };
+    let limit = match (by, u64::try_from(offset)) {
+        (By::Rank, _) => None,
+        (_, Ok(_)) => u64::try_from(limit).ok(),
+        // As in Redis, nothing stands behind a negative offset.
+        (_, Err(_)) => Some(0),
+    };
+    let offset = u64::try_from(offset).ok().filter(|_| by != By::Rank).unwrap_or(0);
+    Ok((Box::new(Query { span, is_reversed, offset, limit }), with_scores))
+}
+
+pub(crate) fn score(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, member) = (arguments.take()?, arguments.take()?);
+    done(SortedSetCommand::Score { key, member })
+}
+
+pub(crate) fn score_each(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, members) = (arguments.take()?, arguments.remaining());
+    done(SortedSetCommand::ScoreEach { key, members })
+}
+
+pub(crate) fn length(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    done(SortedSetCommand::Length { key: arguments.take()? })
+}
+
+pub(crate) fn rank(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, member) = (arguments.take()?, arguments.take()?);
+    if arguments.len() > 1 {
+        return Err(arguments.wrong_arity());
+    }
+    let with_score = arguments.keyword("withscore");
+    arguments.end()?;
+    let is_reversed = arguments.name() == "zrevrank";
+    done(SortedSetCommand::Rank { key, member, is_reversed, with_score })
+}
+
+pub(crate) fn random(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let key = arguments.take()?;
+    let count = if arguments.is_empty() { None } else { Some(signed_count(arguments)?) };
+    let with_scores = arguments.keyword("withscores");
+    arguments.end()?;
+    // Redis doubles the count, and refuses one whose double does not fit.
+    if with_scores && count.is_some_and(|count| !(i64::MIN / 2..=i64::MAX / 2).contains(&count)) {
+        return Err(Error::text("ERR value is out of range"));
+    }
+    done(SortedSetCommand::Random { key, count, with_scores })
+}
+
+pub(crate) fn scan(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, page) = (arguments.take()?, Page::parse(arguments)?);
+    done(SortedSetCommand::Scan { key, page })
+}

@@ -1,0 +1,93 @@
+//! Scores of sorted sets, read from text.
+//!
+//! Owns which text is a score. How one is printed stands in `codec/double.rs`; decimal sums (`INCRBYFLOAT`) in `syntax/number.rs`.
+//! Invariant: what is read is never NaN.
+
+/// A score that has gone through all checks, so that it equals itself.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Score(f64);
+
+/// It is never NaN.
+impl Eq for Score {}
+
+impl Score {
+    /// Makes it of a number; `None` for NaN.
+    #[must_use]
+    pub const fn new(score: f64) -> Option<Self> {
+        if score.is_nan() { None } else { Some(Self(score)) }
+    }
+
+    /// The number.
+    #[must_use]
+    pub const fn get(self) -> f64 {
+        self.0
+    }
+}
+
+/// Reads a score: decimal digits with an optional sign, point and exponent, or `inf`. `None` for anything else, for NaN, and
+/// for what leaves the range of a double. (Redis also takes hexadecimal text.)
+#[must_use]
+pub fn parse_score(text: &[u8]) -> Option<f64> {
+    let score = read(text)?;
+    let digits = text.split(|byte| matches!(byte, b'e' | b'E')).next().unwrap_or_default();
+    let is_lost = if score == 0.0 {
+        digits.iter().any(|byte| matches!(byte, b'1'..=b'9'))
+    } else {
+        score.is_infinite() && digits.iter().any(u8::is_ascii_digit)
+    };
+    (!is_lost).then_some(score)
+}
+
+/// Reads the end of a range of scores, where a number that is too large is infinite and no text at all is 0, as in Redis.
+pub(in crate::command) fn parse_end(text: &[u8]) -> Option<f64> {
+    if text.is_empty() { Some(0.0) } else { read(text.trim_ascii_start()) }
+}
+
+/// Reads the number that SORT compares an element by: as a score, but no text at all is 0, and spaces before it are passed over.
+#[must_use]
+pub fn parse_weight(text: &[u8]) -> Option<f64> {
+    if text.is_empty() { Some(0.0) } else { parse_score(text.trim_ascii_start()) }
+}
+
+fn read(text: &[u8]) -> Option<f64> {
+    let score: f64 = std::str::from_utf8(text).ok()?.parse().ok()?;
+    (!score.is_nan()).then_some(score)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::codec::double;
+
+    #[test]
+    fn scores_are_read_as_in_redis() {
+        for (text, score) in [
+            ("+inf", f64::INFINITY),
+            ("-Infinity", f64::NEG_INFINITY),
+            ("1e3", 1000.0),
+            ("0e9", 0.0),
+        ] {
+            assert_eq!(parse_score(text.as_bytes()), Some(score), "{text}");
+        }
+        for text in ["", " 1", "1 ", "nan", "-nan", "abc", "1e400", "1e-400", "(1", "\u{ff}"] {
+            assert_eq!(parse_score(text.as_bytes()), None, "{text}");
+        }
+        for (text, end) in [("", Some(0.0)), (" 2", Some(2.0)), ("1e400", Some(f64::INFINITY))] {
+            assert_eq!(parse_end(text.as_bytes()), end, "{text}");
+        }
+        assert_eq!(parse_end(b"nan"), None);
+    }
+
+    proptest! {
+        #[test]
+        fn what_is_printed_reads_back_as_the_same_score(bits: u64) {
+            let score = f64::from_bits(bits);
+            if !score.is_nan() {
+                let back = parse_score(double::text(score).as_bytes()).map(f64::to_bits);
+                prop_assert_eq!(back, Some(bits));
+            }
+        }
+    }
+}

@@ -1,0 +1,251 @@
+//! How the words of a command on streams are read.
+//!
+//! Owns the parsers behind the rows of `stream.rs`, and what XREADGROUP has in common with XREAD. Invariant: an error is the one
+//! that Redis finds first.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+use super::stream::{After, Kept, StreamCommand, Trim};
+use super::stream_id::{NewId, StreamId};
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::reply::Error;
+
+/// The most that a rough trim removes if the client says nothing. Source: Redis 7.2, `100 * stream-node-max-entries`.
+const ROUGH_MAX: u64 = 10_000;
+
+pub(crate) const fn done(command: StreamCommand) -> Result<Command, Error> {
+    Ok(Command::Stream(command))
+}
+
+pub(crate) fn ids(arguments: &mut Arguments<'_>) -> Result<Vec<StreamId>, Error> {
+    arguments.remaining().iter().map(|id| StreamId::parse(id, 0)).collect()
+}
+
+pub(crate) fn add(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let key = arguments.take()?;
+    let mut options = Options::default();
+    let mut only_existing = false;
+    let id = loop {
+        if arguments.keyword("*") {
+            break NewId::Next;
+        }
+        if arguments.keyword("nomkstream") {
+            only_existing = true;
+        } else if !options.take(arguments)? {
+            break StreamId::parse_new(&arguments.take()?)?;
+        }
+    };
+    let trim = options.trim()?;
+    let fields = arguments.pairs()?;
+    if id == NewId::Exactly(StreamId::MIN) {
+        return Err(Error::text("ERR The ID specified in XADD must be greater than 0-0"));
+    }
+    done(StreamCommand::Add { key, id, fields, trim, only_existing })
+}
+
+pub(crate) fn delete(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, ids) = (arguments.take()?, ids(arguments)?);
+    done(StreamCommand::Delete { key, ids })
+}
+
+pub(crate) fn trim(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let key = arguments.take()?;
+    let mut options = Options::default();
+    while !arguments.is_empty() {
+        if !options.take(arguments)? {
+            return Err(Error::Syntax);
+        }
+    }
+    let no_strategy =
+        Error::text("ERR syntax error, XTRIM must be called with a trimming strategy");
+    if options.kept.is_none() && options.limit.unwrap_or(0) == 0 {
+        return Err(no_strategy);
+    }
+    let trim = options.trim()?.ok_or(no_strategy)?;
+    done(StreamCommand::Trim { key, trim })
+}
+
+/// What XADD and XTRIM have in common.
+#[derive(Default)]
+struct Options {
+    kept: Option<Kept>,
+    is_rough: bool,
+    limit: Option<u64>,
+}
+
+impl Options {
+    /// Takes the next option, if it is one.
+    fn take(&mut self, arguments: &mut Arguments<'_>) -> Result<bool, Error> {
+        if arguments.len() < 2 {
+            return Ok(false);
+        }
+        let is_length = arguments.keyword("maxlen");
+        if is_length || arguments.keyword("minid") {
+            if self.kept.is_some() {
+                return Err(Error::text(
+                    "ERR syntax error, MAXLEN and MINID options at the same time are not compatible",
+                ));
+            }
+            self.is_rough = arguments.len() > 1 && arguments.keyword("~");
+            if !self.is_rough && arguments.len() > 1 {
+                arguments.keyword("=");
+            }
+            self.kept = Some(if is_length {
+                let length = u64::try_from(arguments.integer()?);
+                Kept::Newest(
+                    length.map_err(|_| Error::text("ERR The MAXLEN argument must be >= 0."))?,
+                )
+            } else {
+                Kept::From(StreamId::parse(&arguments.take()?, 0)?)
+            });
+            return Ok(true);
+        }
+        if arguments.keyword("limit") {
+            let limit = u64::try_from(arguments.integer()?);
+            self.limit =
+                Some(limit.map_err(|_| Error::text("ERR The LIMIT argument must be >= 0."))?);
+            return Ok(true);
+        }
+        Ok(false)
+    }
+
+    fn trim(self) -> Result<Option<Trim>, Error> {
+        let Self { kept, is_rough, limit } = self;
+        if kept.is_none() && limit.is_some_and(|limit| limit > 0) {
+            return Err(Error::text(
+                "ERR syntax error, LIMIT cannot be used without specifying a trimming strategy",
+            ));
+        }
+        if limit.is_some() && !is_rough {
+            return Err(Error::text(
+                "ERR syntax error, LIMIT cannot be used without the special ~ option",
+            ));
+        }
+        let limit = limit.unwrap_or(if is_rough { ROUGH_MAX } else { 0 });
+        Ok(kept.map(|kept| Trim { kept, is_rough, limit }))
+    }
+}
+
+pub(crate) fn set_id(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, last) = (arguments.take()?, StreamId::parse(&arguments.take()?, 0)?);
+    let (mut added, mut deleted) = (None, None);
+    while !arguments.is_empty() {
+        if arguments.len() > 1 && arguments.keyword("entriesadded") {
+            let count = u64::try_from(arguments.integer()?);
+            added = Some(count.map_err(|_| Error::text("ERR entries_added must be positive"))?);
+        } else if arguments.len() > 1 && arguments.keyword("maxdeletedid") {
+            let id = StreamId::parse(&arguments.take()?, 0)?;
+            if last < id {
+                return Err(Error::text(
+                    "ERR The ID specified in XSETID is smaller than the provided max_deleted_entry_id",
+                ));
+            }
+            deleted = Some(id).filter(|id| *id != StreamId::MIN);
+        } else {
+            return Err(Error::Syntax);
+        }
+    }
+    done(StreamCommand::SetId { key, last, added, deleted })
+}
+
+pub(crate) fn length(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    done(StreamCommand::Length { key: arguments.take()? })
+}
+
+pub(crate) fn range(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let is_reversed = arguments.name() == "xrevrange";
+    let (key, first, second) = (arguments.take()?, arguments.take()?, arguments.take()?);
+    let (start, end) = if is_reversed { (second, first) } else { (first, second) };
+    let (start, end) = (StreamId::parse_start(&start)?, StreamId::parse_stop(&end)?);
+    let mut count = None;
+    while !arguments.is_empty() {
+        if arguments.len() < 2 || !arguments.keyword("count") {
+            return Err(Error::Syntax);
+        }
+        count = Some(u64::try_from(arguments.integer()?).unwrap_or(0));
+    }
+    done(StreamCommand::Range { key, start, end, is_reversed, count })
+}
+
+/// What XREAD and XREADGROUP have in common.
+#[derive(Default)]
+pub(crate) struct Reading {
+    pub(crate) count: u64,
+    pub(crate) timeout: Option<Option<Duration>>,
+    /// The group and the consumer.
+    pub(crate) group: Option<(Bytes, Bytes)>,
+    pub(crate) no_ack: bool,
+    /// The keys, each with what stands for an ID.
+    pub(crate) streams: Vec<(Bytes, Bytes)>,
+}
+
+impl Reading {
+    pub(crate) fn parse(arguments: &mut Arguments<'_>) -> Result<Self, Error> {
+        let mut reading = Self::default();
+        let is_group = arguments.name() == "xreadgroup";
+        loop {
+            let more = arguments.len().saturating_sub(1);
+            if more > 0 && arguments.keyword("block") {
+                reading.timeout = Some(parse_timeout(&arguments.take()?)?);
+            } else if more > 0 && arguments.keyword("count") {
+                reading.count = u64::try_from(arguments.integer()?).unwrap_or(0);
+            } else if more > 0 && arguments.keyword("streams") {
+                break;
+            } else if more > 1 && arguments.keyword("group") {
+                if !is_group {
+                    return Err(only_for_groups("GROUP"));
+                }
+                reading.group = Some((arguments.take()?, arguments.take()?));
+            } else if arguments.keyword("noack") {
+                if !is_group {
+                    return Err(only_for_groups("NOACK"));
+                }
+                reading.no_ack = true;
+            } else {
+                return Err(Error::Syntax);
+            }
+        }
+        let mut keys = arguments.remaining();
+        if !keys.len().is_multiple_of(2) {
+            let (name, symbol) = (arguments.name(), if is_group { '>' } else { '$' });
+            let text = format!(
+                "ERR Unbalanced '{name}' list of streams: for each stream key an ID or '{symbol}' must be specified."
+            );
+            return Err(Error::Text(text.into()));
+        }
+        let ids = keys.split_off(keys.len() / 2);
+        reading.streams = keys.into_iter().zip(ids).collect();
+        Ok(reading)
+    }
+}
+
+fn only_for_groups(option: &str) -> Error {
+    let text = format!(
+        "ERR The {option} option is only supported by XREADGROUP. You called XREAD instead."
+    );
+    Error::Text(text.into())
+}
+
+/// Reads a time-out in milliseconds; 0 is for ever.
+fn parse_timeout(text: &[u8]) -> Result<Option<Duration>, Error> {
+    let millis = parse_integer(text);
+    let millis = millis.ok_or(Error::text("ERR timeout is not an integer or out of range"))?;
+    let millis = u64::try_from(millis).map_err(|_| Error::text("ERR timeout is negative"))?;
+    Ok(Some(Duration::from_millis(millis)).filter(|timeout| !timeout.is_zero()))
+}
+
+pub(crate) fn read(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let Reading { count, timeout, streams, .. } = Reading::parse(arguments)?;
+    let after = |(key, id): (Bytes, Bytes)| match &id[..] {
+        b"$" => Ok((key, After::Last)),
+        b">" => Err(Error::text(
+            "ERR The > ID can be specified only when calling XREADGROUP using the GROUP <group> <consumer> option.",
+        )),
+        id => Ok((key, After::Id(StreamId::parse(id, 0)?))),
+    };
+    let streams = streams.into_iter().map(after).collect::<Result<_, _>>()?;
+    done(StreamCommand::Read { streams, count, timeout })
+}

@@ -1,0 +1,347 @@
+//! Commands on the bits of strings as data: their grammar, their rows in the table, their parsers.
+//!
+//! Owns what SETBIT, BITCOUNT, BITFIELD and their kin are. What they do stands in `keyspace/strings/bits.rs`. Invariant: every bit that a
+//! parsed command names lies within the first 512 MiB of a string.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::command::Command;
+use crate::command::arguments::{Arguments, parse_integer};
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
+
+/// The most bytes of a string whose bits can be named. Source: Redis 7.2, `proto-max-bulk-len`.
+const BYTES_MAX: i64 = 512 * 1024 * 1024;
+
+/// Part of a string, both ends included; negative ones count from its end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Part {
+    /// The first byte or bit.
+    pub start: i64,
+    /// The last one; none is the end of the string.
+    pub end: Option<i64>,
+    /// Whether they are bits.
+    pub in_bits: bool,
+}
+
+/// How BITOP combines strings. Shorter ones are as if filled with zeros.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum BitOperation {
+    /// Bits that all have.
+    And,
+    /// Bits that any has.
+    Or,
+    /// Bits that an odd number of them has.
+    Xor,
+    /// Bits that the only one does not have.
+    Not,
+}
+
+/// A number in some bits of a string.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BitField {
+    /// Whether the first bit is a sign.
+    pub is_signed: bool,
+    /// How many bits it has: 1 to 64, without a sign to 63.
+    pub width: u8,
+    /// The first of them.
+    pub offset: u64,
+}
+
+/// What becomes of a number that its bits cannot hold.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Overflow {
+    /// Its last bits stay.
+    Wrap,
+    /// The nearest number that fits is taken.
+    Saturate,
+    /// Nothing is written, and the reply is nil.
+    Fail,
+}
+
+/// One step of BITFIELD.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FieldStep {
+    /// Gives a number.
+    Get(BitField),
+    /// Sets a number and gives the old one.
+    Set(BitField, i64, Overflow),
+    /// Adds to a number and gives the sum.
+    Add(BitField, i64, Overflow),
+}
+
+/// A command on the bits of strings.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+pub enum BitCommand {
+    /// Sets or clears a bit; the string is lengthened with zeros as far as needed.
+    ///
+    /// ```text
+    /// SETBIT key offset 0 | 1
+    /// ```
+    ///
+    /// Reply: what it was. Cost: O(1), O(length) if the string grows or is shared with a read.
+    /// Source: <https://redis.io/commands/setbit>, Redis 7.2.
+    Set {
+        /// The key.
+        key: Bytes,
+        /// Which bit, counted from the left.
+        offset: u64,
+        /// What it becomes.
+        bit: bool,
+    },
+    /// Gives a bit; behind the end all are 0.
+    ///
+    /// ```text
+    /// GETBIT key offset
+    /// ```
+    ///
+    /// Reply: 0 or 1. Cost: O(1). Source: <https://redis.io/commands/getbit>, Redis 7.2.
+    Get {
+        /// The key.
+        key: Bytes,
+        /// Which bit, counted from the left.
+        offset: u64,
+    },
+    /// Counts the bits that are set.
+    ///
+    /// ```text
+    /// BITCOUNT key [start end [BYTE | BIT]]
+    /// ```
+    ///
+    /// Reply: how many. Cost: O(length). Source: <https://redis.io/commands/bitcount>, Redis 7.2.
+    Count {
+        /// The key.
+        key: Bytes,
+        /// Where; none is everywhere.
+        part: Option<Part>,
+    },
+    /// Finds the first bit that is set or clear.
+    ///
+    /// ```text
+    /// BITPOS key 0 | 1 [start [end [BYTE | BIT]]]
+    /// ```
+    ///
+    /// Reply: its place in the string, or -1. Without an end, the string is as if followed by zeros. Cost: O(length).
+    /// Source: <https://redis.io/commands/bitpos>, Redis 7.2.
+    Find {
+        /// The key.
+        key: Bytes,
+        /// What is looked for.
+        bit: bool,
+        /// Where; none is everywhere.
+        part: Option<Part>,
+    },
+    /// Combines strings bit by bit and keeps the result.
+    ///
+    /// ```text
+    /// BITOP AND | OR | XOR destination key [key …]    BITOP NOT destination key
+    /// ```
+    ///
+    /// Reply: the length of the result; if that is 0, there is no destination afterwards. Cost: O(length of all).
+    /// Source: <https://redis.io/commands/bitop>, Redis 7.2.
+    Combine {
+        /// How.
+        how: BitOperation,
+        /// Where the result goes.
+        destination: Bytes,
+        /// The strings; one for [`BitOperation::Not`].
+        keys: Vec<Bytes>,
+    },
+    /// Reads numbers of any width.
+    ///
+    /// ```text
+    /// BITFIELD key [GET type offset …]    BITFIELD_RO key [GET type offset …]
+    /// ```
+    ///
+    /// A type is `i` or `u` and a width; an offset behind `#` counts numbers of that width.
+    /// Reply: the numbers. Cost: O(numbers). Source: <https://redis.io/commands/bitfield_ro>, Redis 7.2.
+    GetFields {
+        /// The key.
+        key: Bytes,
+        /// Where they are.
+        fields: Vec<BitField>,
+    },
+    /// Reads and writes numbers of any width in one step.
+    ///
+    /// ```text
+    /// BITFIELD key [GET type offset | [OVERFLOW WRAP | SAT | FAIL]
+    ///     SET type offset value | INCRBY type offset increment …]
+    /// ```
+    ///
+    /// Reply: one for each GET, SET and INCRBY; nil where FAIL held. Cost: O(numbers), and as SETBIT.
+    /// Source: <https://redis.io/commands/bitfield>, Redis 7.2.
+    Fields {
+        /// The key.
+        key: Bytes,
+        /// What is done, one after the other.
+        steps: Vec<FieldStep>,
+    },
+}
+
+impl BitCommand {
+    /// Tells whether it may change the state.
+    #[must_use]
+    pub const fn is_write(&self) -> bool {
+        match self {
+            Self::Set { .. } | Self::Combine { .. } | Self::Fields { .. } => true,
+            Self::Get { .. } | Self::Count { .. } | Self::Find { .. } | Self::GetFields { .. } => {
+                false
+            }
+        }
+    }
+}
+
+const ROWS: Rows = Rows("bitmap");
+
+pub(in crate::command) const SPECS: &[Spec] = &[
+    ROWS.row("setbit", 4, "write denyoom", "Sets or clears a bit of a string.", set),
+    ROWS.row("getbit", 3, "readonly fast", "Gives a bit of a string.", get),
+    ROWS.row("bitcount", -2, "readonly", "Counts the bits of a string that are set.", count),
+    ROWS.row("bitpos", -3, "readonly", "Finds the first bit that is set or clear.", find),
+    ROWS.keyed("bitop", -4, "write denyoom", (2, -1, 1), "Combines strings bit by bit.", combine),
+    ROWS.row("bitfield", -2, "write denyoom", "Reads and writes numbers in a string.", fields),
+    ROWS.row("bitfield_ro", -2, "readonly fast", "Reads numbers in a string.", fields),
+];
+
+const fn done(command: BitCommand) -> Result<Command, Error> {
+    Ok(Command::Bits(command))
+}
+
+/// Reads the place of a bit. Behind `#` it counts numbers of `width` bits.
+fn offset(text: &[u8], width: Option<u8>) -> Result<u64, Error> {
+    let (text, factor) = match (text.strip_prefix(b"#"), width) {
+        (Some(number), Some(width)) => (number, i64::from(width)),
+        _ => (text, 1),
+    };
+    let offset = parse_integer(text).and_then(|number| number.checked_mul(factor));
+    let offset = offset.filter(|offset| (0..BYTES_MAX * 8).contains(offset));
+    let offset = offset.and_then(|offset| u64::try_from(offset).ok());
+    offset.ok_or(Error::text("ERR bit offset is not an integer or out of range"))
+}
+
+fn set(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, offset) = (arguments.take()?, offset(&arguments.take()?, None)?);
+    let bit = match parse_integer(&arguments.take()?) {
+        Some(0) => false,
+        Some(1) => true,
+        _ => return Err(Error::text("ERR bit is not an integer or out of range")),
+    };
+    done(BitCommand::Set { key, offset, bit })
+}
+
+fn get(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let (key, offset) = (arguments.take()?, offset(&arguments.take()?, None)?);
+    done(BitCommand::Get { key, offset })
+}
+
+fn count(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let key = arguments.take()?;
+    let part = part(arguments)?;
+    // An end must stand behind a start.
+    if part.is_some_and(|part| part.end.is_none()) {
+        return Err(Error::Syntax);
+    }
+    done(BitCommand::Count { key, part })
+}
+
+fn find(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let key = arguments.take()?;
+    let bit = match arguments.integer()? {
+        0 => false,
+        1 => true,
+        _ => return Err(Error::text("ERR The bit argument must be 1 or 0.")),
+    };
+    done(BitCommand::Find { key, bit, part: part(arguments)? })
+}
+
+/// ```text
+/// [start [end [BYTE | BIT]]]
+/// ```
+fn part(arguments: &mut Arguments<'_>) -> Result<Option<Part>, Error> {
+    if arguments.is_empty() {
+        return Ok(None);
+    }
+    if arguments.len() > 3 {
+        return Err(Error::Syntax);
+    }
+    let start = arguments.integer()?;
+    let end = if arguments.is_empty() { None } else { Some(arguments.integer()?) };
+    let in_bits = arguments.keyword("bit");
+    if !in_bits {
+        arguments.keyword("byte");
+    }
+    arguments.end()?;
+    Ok(Some(Part { start, end, in_bits }))
+}
+
+fn combine(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let operations = [
+        ("and", BitOperation::And),
+        ("or", BitOperation::Or),
+        ("xor", BitOperation::Xor),
+        ("not", BitOperation::Not),
+    ];
+    let how = operations.into_iter().find(|(word, _)| arguments.keyword(word));
+    let (_, how) = how.ok_or(Error::Syntax)?;
+    let (destination, keys) = (arguments.take()?, arguments.remaining());
+    if how == BitOperation::Not && keys.len() != 1 {
+        return Err(Error::text("ERR BITOP NOT must be called with a single source key."));
+    }
+    done(BitCommand::Combine { how, destination, keys })
+}
+
+fn fields(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let key = arguments.take()?;
+    let (mut steps, mut overflow) = (Vec::new(), Overflow::Wrap);
+    while !arguments.is_empty() {
+        if arguments.len() >= 2 && arguments.keyword("overflow") {
+            overflow = overflow_mode(arguments)?;
+        } else if arguments.len() >= 3 && arguments.keyword("get") {
+            steps.push(FieldStep::Get(field(arguments)?));
+        } else if arguments.len() >= 4 && arguments.keyword("set") {
+            steps.push(FieldStep::Set(field(arguments)?, arguments.integer()?, overflow));
+        } else if arguments.len() >= 4 && arguments.keyword("incrby") {
+            steps.push(FieldStep::Add(field(arguments)?, arguments.integer()?, overflow));
+        } else {
+            return Err(Error::Syntax);
+        }
+    }
+    let read = |step: &FieldStep| match step {
+        FieldStep::Get(field) => Some(*field),
+        FieldStep::Set(..) | FieldStep::Add(..) => None,
+    };
+    match steps.iter().map(read).collect() {
+        Some(fields) => done(BitCommand::GetFields { key, fields }),
+        None if arguments.name() == "bitfield_ro" => {
+            Err(Error::text("ERR BITFIELD_RO only supports the GET subcommand"))
+        }
+        None => done(BitCommand::Fields { key, steps }),
+    }
+}
+
+fn overflow_mode(arguments: &mut Arguments<'_>) -> Result<Overflow, Error> {
+    let modes = [("wrap", Overflow::Wrap), ("sat", Overflow::Saturate), ("fail", Overflow::Fail)];
+    let mode = modes.into_iter().find(|(word, _)| arguments.keyword(word));
+    mode.map(|(_, mode)| mode).ok_or(Error::text("ERR Invalid OVERFLOW type specified"))
+}
+
+/// ```text
+/// i<width> | u<width>    offset | #number
+/// ```
+fn field(arguments: &mut Arguments<'_>) -> Result<BitField, Error> {
+    let kind = arguments.take()?;
+    let (is_signed, width) = match kind.split_first() {
+        Some((b'i', width)) => (true, width),
+        Some((b'u', width)) => (false, width),
+        _ => (false, &b""[..]),
+    };
+    let width_max = if is_signed { 64 } else { 63 };
+    let width = parse_integer(width).and_then(|width| u8::try_from(width).ok());
+    let width = width.filter(|width| (1..=width_max).contains(width));
+    let width = width.ok_or(Error::text(
+        "ERR Invalid bitfield type. Use something like i16 u8. Note that u64 is not supported but i64 is.",
+    ))?;
+    let offset = offset(&arguments.take()?, Some(width))?;
+    Ok(BitField { is_signed, width, offset })
+}

@@ -1,0 +1,81 @@
+//! LCS as data: its grammar, its row in the table, its parser.
+//!
+//! Owns what LCS is. What it does stands in `keyspace/strings/lcs.rs`.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::command::arguments::Arguments;
+use crate::command::reply::Error;
+use crate::command::table::{Rows, Spec};
+use crate::command::{Command, StringCommand};
+
+/// What is told of the text that two strings have in common.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Told {
+    /// The text.
+    Text,
+    /// Its length (`LEN`).
+    Length,
+    /// Where its parts stand in both strings, the last one first, and its length (`IDX`).
+    Places {
+        /// The shortest part that is told; 0 is any.
+        least: u64,
+        /// Whether the length of each part is told, too.
+        with_lengths: bool,
+    },
+}
+
+/// The longest text that two strings have in common, with gaps.
+///
+/// ```text
+/// LCS key key [LEN] [IDX] [MINMATCHLEN length] [WITHMATCHLEN]
+/// ```
+///
+/// Reply: a string, a number, or a map. Cost: O(length × length); their product has a limit of 2^27.
+/// Source: <https://redis.io/commands/lcs>, Redis 7.2.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Common {
+    /// The keys of the strings.
+    pub keys: [Bytes; 2],
+    /// What is told.
+    pub told: Told,
+}
+
+pub(in crate::command) const SPECS: &[Spec] = &[Rows("string").keyed(
+    "lcs",
+    -3,
+    "readonly",
+    (1, 2, 1),
+    "Finds the longest text that two strings have in common.",
+    common,
+)];
+
+fn common(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
+    let keys = [arguments.take()?, arguments.take()?];
+    let (mut is_length, mut is_places) = (false, false);
+    let (mut least, mut with_lengths) = (0, false);
+    while !arguments.is_empty() {
+        if arguments.keyword("idx") {
+            is_places = true;
+        } else if arguments.keyword("len") {
+            is_length = true;
+        } else if arguments.keyword("withmatchlen") {
+            with_lengths = true;
+        } else if arguments.len() >= 2 && arguments.keyword("minmatchlen") {
+            least = u64::try_from(arguments.integer()?).unwrap_or(0);
+        } else {
+            return Err(Error::Syntax);
+        }
+    }
+    let told = match (is_length, is_places) {
+        (true, true) => {
+            let text = "ERR If you want both the length and indexes, please just use IDX.";
+            return Err(Error::text(text));
+        }
+        (true, false) => Told::Length,
+        (false, true) => Told::Places { least, with_lengths },
+        (false, false) => Told::Text,
+    };
+    Ok(Command::String(StringCommand::Common(Common { keys, told })))
+}

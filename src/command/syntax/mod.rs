@@ -1,0 +1,6 @@
+//! Parsers for the arguments that several commands share.
+
+pub mod arguments;
+pub mod number;
+pub mod random;
+pub mod scan;
