@@ -11,39 +11,21 @@
 //!              outbox ──► lane ──► stream to a peer
 //! ```
 
-mod announce;
-mod answer;
-mod arrivals;
-mod ask;
-mod backlog;
-mod causal;
 mod config;
-mod count;
 mod datagram;
-mod deliver;
-mod effect;
 mod error;
-mod gather;
 mod hub;
 mod interest;
-mod lane;
-mod losses;
 mod message;
-mod outbox;
-mod patterns;
+mod peers;
 mod publish;
-mod queue;
-mod reach;
+mod queries;
 mod report;
 mod requests;
-mod server;
-mod subscriber;
-mod table;
-mod tally;
+mod subscribers;
 #[cfg(test)]
 mod tests;
 mod traffic;
-mod wire;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -53,20 +35,20 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use tokio::time::{Instant, timeout_at};
 
-pub use self::causal::Positions;
-use self::causal::Stateless;
 pub use self::config::{Config, Policy, QueueLimits};
-pub(crate) use self::count::Counts;
 pub use self::datagram::{UNRELIABLE_MAX, UnreliableReport};
 pub use self::error::Error;
 use self::hub::Hub;
-use self::lane::{Links, PeerLane};
 pub use self::message::{Cause, Delivery, Draft, Kind, Lost, Message};
-pub use self::queue::{Counters, QueueReport};
-pub use self::reach::Reach;
+use self::peers::peer_stream::{Links, PeerLane};
+pub(crate) use self::queries::count::Counts;
+pub use self::queries::reach::Reach;
 pub use self::report::{LaneReport, SlowSubscriber, SubscribersReport};
 pub use self::requests::{Request, RequestError, Responder, Unit};
-pub use self::subscriber::{Meter, Subscriber, Subscription};
+pub use self::subscribers::causal::Positions;
+use self::subscribers::causal::Stateless;
+pub use self::subscribers::queue::{Counters, QueueReport};
+pub use self::subscribers::subscriber::{Meter, Subscriber, Subscription};
 pub use self::traffic::Traffic;
 use crate::ids::NodeId;
 use crate::transport::{Inbound, Transport};
@@ -264,7 +246,7 @@ impl PubSub {
 
     /// Reads a peer's lane, until it ends.
     pub fn handle(&self, inbound: Inbound) {
-        tokio::spawn(server::serve(Arc::clone(self.hub()), inbound));
+        tokio::spawn(peers::server::serve(Arc::clone(self.hub()), inbound));
     }
 
     /// Gives the channels that somebody in the cluster listens to, by their names and not by patterns, in order; only those

@@ -7,12 +7,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::count::Counts;
-use super::deliver::Post;
-use super::gather::Gathered;
 use super::hub::{Hub, State};
-use super::tally::Tally;
-use super::{Draft, Error, Kind, wire};
+use super::peers::wire;
+use super::queries::count::Counts;
+use super::queries::gather::Gathered;
+use super::queries::tally::Tally;
+use super::subscribers::deliver::Post;
+use super::{Draft, Error, Kind};
 
 /// How many runs may wait for their counts at once; a publisher beyond it gets the count of its own node only.
 const COUNTS_MAX: usize = 65_536;

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::hub::{Hub, State};
-use super::queue::{Queue, QueueReport};
+use super::subscribers::queue::{Queue, QueueReport};
 use super::{Kind, UnreliableReport};
 use crate::ids::NodeId;
 
@@ -129,7 +129,7 @@ impl Hub {
 impl State {
     /// Reports on every lane, by peer.
     pub(super) fn report(&self) -> Vec<LaneReport> {
-        let report = |(peer, lane): (&NodeId, &super::lane::PeerLane)| {
+        let report = |(peer, lane): (&NodeId, &super::peers::peer_stream::PeerLane)| {
             let fill = lane.outbox.fill();
             let tally = self.interest.tally(*peer);
             let arrival = self.arrivals.get(*peer);

@@ -20,9 +20,9 @@ use bytes::Bytes;
 pub(super) use self::track::Track;
 use self::wire::Source;
 pub use self::wire::UNRELIABLE_MAX;
-use super::deliver::Post;
 use super::hub::{Hub, State};
-use super::lane::PeerLane;
+use super::peers::peer_stream::PeerLane;
+use super::subscribers::deliver::Post;
 use super::{Error, Kind};
 use crate::transport::{Class, Datagram, Datagrams, Peer};
 

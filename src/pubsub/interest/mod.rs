@@ -22,6 +22,7 @@
 //! Forgetting is safe on the publisher's side only (it floods), so it forgets whatever it has no room for; a listener without room
 //! prunes nothing until grafts that nobody waits for have made room.
 
+pub(super) mod effect;
 mod held;
 mod noted;
 #[cfg(test)]
@@ -33,7 +34,7 @@ use bytes::Bytes;
 use self::held::Held;
 use self::noted::Noted;
 use self::unwanted::Unwanted;
-use super::table::SubscriberId;
+use super::subscribers::table::SubscriberId;
 use super::{Config, Kind};
 use crate::ids::NodeId;
 

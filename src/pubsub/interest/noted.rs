@@ -11,8 +11,9 @@ use bytes::Bytes;
 use super::{Action, Limits, Name, Ticket};
 use crate::command::glob;
 use crate::ids::NodeId;
-use crate::pubsub::table::SubscriberId;
-use crate::pubsub::{Kind, wire};
+use crate::pubsub::Kind;
+use crate::pubsub::peers::wire;
+use crate::pubsub::subscribers::table::SubscriberId;
 
 /// After how many times as many unwanted messages a publisher that goes on is told again: it has forgotten.
 const AGAIN: u32 = 64;

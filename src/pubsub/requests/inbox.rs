@@ -10,7 +10,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
-use crate::pubsub::outbox::Outbox;
+use crate::pubsub::peers::outbox::Outbox;
 
 /// Requests that wait for a responder.
 #[derive(Debug)]

@@ -35,10 +35,10 @@ use self::frame::Refusal;
 use self::inbox::{Inbox, Origin, Waiting};
 pub use self::responder::{Request, Responder};
 use self::responders::{Choice, ResponderId, Responders};
-use super::deliver::own;
 use super::hub::{Hub, State};
-use super::outbox::Outbox;
-use super::wire::Control;
+use super::peers::outbox::Outbox;
+use super::peers::wire::Control;
+use super::subscribers::deliver::own;
 use super::{Config, Error};
 use crate::ids::NodeId;
 

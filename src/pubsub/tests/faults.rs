@@ -8,9 +8,9 @@ use futures_util::future::BoxFuture;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 
-use super::super::lane;
-use super::super::wire::{self, Control, Hello};
 use super::*;
+use crate::pubsub::peers;
+use crate::pubsub::peers::wire::{self, Control, Hello};
 use crate::transport::{FrameReceiver, FrameSender, Link, Peer};
 
 #[tokio::test(start_paused = true)]
@@ -330,7 +330,7 @@ async fn unlinked_peer_gets_nothing_more() {
 /// Opens a stream as a lane does, to say on it what the test wants.
 async fn raw(transport: &Transport, to: u8) -> (FrameSender, FrameReceiver) {
     let peer = Peer { id: Some(id(to)), address: address(to) };
-    let (sender, receiver, _) = transport.open(&peer, lane::PURPOSE).await.unwrap();
+    let (sender, receiver, _) = transport.open(&peer, peers::peer_stream::PURPOSE).await.unwrap();
     (sender, receiver)
 }
 

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::super::patterns::Patterns;
-use super::super::table::{Limits, Table};
 use crate::command::glob;
+use crate::pubsub::subscribers::patterns::Patterns;
+use crate::pubsub::subscribers::table::{Limits, Table};
 
 fn found<'a>(patterns: &'a Patterns<()>, channel: &'a [u8]) -> Vec<&'a [u8]> {
     patterns.matching(channel).map(|(pattern, _)| &pattern[..]).collect()

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use bytesize::ByteSize;
 use proptest::prelude::*;
 
-use super::super::backlog::Waiting;
-use super::super::causal::{CausalGate, Stateless};
-use super::super::queue::{Pushed, Queue, Totals};
 use super::*;
+use crate::pubsub::subscribers::backlog::Waiting;
+use crate::pubsub::subscribers::causal::{CausalGate, Stateless};
+use crate::pubsub::subscribers::queue::{Pushed, Queue, Totals};
 
 fn sized(channel: &'static str, size: usize) -> Message {
     let (channel, payload) = (Bytes::from_static(channel.as_bytes()), Bytes::from(vec![0; size]));

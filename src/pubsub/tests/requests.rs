@@ -6,8 +6,8 @@
 use bytesize::ByteSize;
 use tokio::task::JoinHandle;
 
-use super::super::wire::{self, Control, Frame, Hello};
 use super::*;
+use crate::pubsub::peers::wire::{self, Control, Frame, Hello};
 use crate::pubsub::requests::frame;
 use crate::transport::Peer;
 
@@ -314,7 +314,8 @@ async fn peer_that_sends_anything_about_requests_harms_only_its_own_stream() {
     let responder = victim.respond(b"jobs").unwrap();
     let hello = Hello { generation: 1, attempt: 7, lane: 1, next: 0 };
     let peer = Peer { id: Some(id(1)), address: address(1) };
-    let (mut sender, mut receiver, _) = transport.open(&peer, lane::PURPOSE).await.unwrap();
+    let (mut sender, mut receiver, _) =
+        transport.open(&peer, peers::peer_stream::PURPOSE).await.unwrap();
     let request = |attempt, id, channel: &[u8]| frame::request(attempt, id, channel, b"hi");
     let mut frames = vec![
         wire::control(&Control::Hello(hello)),

@@ -4,9 +4,9 @@
 
 use std::collections::BTreeSet;
 
-use super::super::lane;
-use super::super::wire::{self, Control, Frame, Hello};
 use super::*;
+use crate::pubsub::peers;
+use crate::pubsub::peers::wire::{self, Control, Frame, Hello};
 use crate::transport::{FrameReceiver, FrameSender, Peer};
 
 /// Publishes until a peer has pruned the channel.
@@ -298,7 +298,8 @@ async fn tables_without_room_make_it_and_never_grow() {
 /// Opens a stream as a lane does.
 async fn raw(transport: &Transport, to: u8, attempt: u64) -> (FrameSender, FrameReceiver) {
     let peer = Peer { id: Some(id(to)), address: address(to) };
-    let (mut sender, receiver, _) = transport.open(&peer, lane::PURPOSE).await.unwrap();
+    let (mut sender, receiver, _) =
+        transport.open(&peer, peers::peer_stream::PURPOSE).await.unwrap();
     let hello = Hello { generation: 1, attempt, lane: 1, next: 0 };
     sender.send(wire::control(&Control::Hello(hello))).await.unwrap();
     (sender, receiver)

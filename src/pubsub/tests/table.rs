@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use proptest::prelude::*;
 
-use super::super::table::*;
 use super::super::{Error, Kind};
 use crate::command::glob;
+use crate::pubsub::subscribers::table::*;
 
 const LIMITS: Limits = Limits { name: 64, per_subscriber: 1_000, all: 10_000 };
 

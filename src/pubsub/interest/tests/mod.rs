@@ -5,7 +5,7 @@
 mod property;
 
 use super::*;
-use crate::pubsub::table::{Limits as TableLimits, Table};
+use crate::pubsub::subscribers::table::{Limits as TableLimits, Table};
 
 const LIMITS: Limits = Limits { prune_after: 3, prunes: 100, bytes: 1_000 };
 

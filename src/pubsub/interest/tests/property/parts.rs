@@ -6,10 +6,10 @@ use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
 
 use super::SUBSCRIBERS;
-use crate::pubsub::arrivals::{Arrivals, StreamId};
 use crate::pubsub::interest::*;
-use crate::pubsub::table::{Limits as TableLimits, Table};
-use crate::pubsub::wire::Hello;
+use crate::pubsub::peers::arrivals::{Arrivals, StreamId};
+use crate::pubsub::peers::wire::Hello;
+use crate::pubsub::subscribers::table::{Limits as TableLimits, Table};
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Frame {

@@ -10,9 +10,9 @@ use super::parts::{
 };
 use super::{NAMES, NODES, SUBSCRIPTIONS, Step};
 use crate::command::glob;
-use crate::pubsub::arrivals::{Gap, StreamId};
 use crate::pubsub::interest::*;
-use crate::pubsub::wire::Hello;
+use crate::pubsub::peers::arrivals::{Gap, StreamId};
+use crate::pubsub::peers::wire::Hello;
 
 pub(crate) struct World<'a> {
     limits: Limits,

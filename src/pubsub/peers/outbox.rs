@@ -22,7 +22,7 @@ const PREFIX: u64 = 4;
 
 /// A bounded queue of frames for one stream after another.
 #[derive(Debug)]
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     limit: u64,
     waiting: Mutex<Waiting>,
     arrival: Notify,
@@ -68,21 +68,21 @@ impl Parcel {
 
 /// How full an outbox is.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Fill {
-    pub(super) bytes: u64,
-    pub(super) frames: u64,
-    pub(super) dropped: u64,
-    pub(super) sent: u64,
-    pub(super) sent_bytes: u64,
+pub(crate) struct Fill {
+    pub(crate) bytes: u64,
+    pub(crate) frames: u64,
+    pub(crate) dropped: u64,
+    pub(crate) sent: u64,
+    pub(crate) sent_bytes: u64,
 }
 
 impl Outbox {
-    pub(super) fn new(limit: u64) -> Self {
+    pub(crate) fn new(limit: u64) -> Self {
         Self::beginning_with(0, limit)
     }
 
     /// One whose first message has this number; who hears it from the beginning misses those before.
-    pub(super) fn beginning_with(number: u64, limit: u64) -> Self {
+    pub(crate) fn beginning_with(number: u64, limit: u64) -> Self {
         Self {
             limit,
             waiting: Mutex::new(Waiting { next: number, told: number, ..Waiting::default() }),
@@ -98,7 +98,7 @@ impl Outbox {
     }
 
     /// Numbers messages and appends them, up to the first that does not fit. Gives how many it has kept.
-    pub(super) fn push_messages(&self, frames: &[Bytes]) -> usize {
+    pub(crate) fn push_messages(&self, frames: &[Bytes]) -> usize {
         let size =
             |frames: &[Bytes]| frames.iter().map(|it| OVERHEAD + it.len() as u64).sum::<u64>();
         let mut waiting = self.waiting.lock();
@@ -126,17 +126,17 @@ impl Outbox {
     }
 
     /// Appends a control frame; gives false when it was dropped instead.
-    pub(super) fn push_control(&self, control: &Control) -> bool {
+    pub(crate) fn push_control(&self, control: &Control) -> bool {
         self.push_within(self.limit, wire::control(control))
     }
 
     /// Appends a control frame that must not be missing, for which there is some room beyond the limit.
-    pub(super) fn push_urgent(&self, control: &Control) -> bool {
+    pub(crate) fn push_urgent(&self, control: &Control) -> bool {
         self.push_within(self.limit.saturating_add(URGENT_MAX), wire::control(control))
     }
 
     /// Appends any frame but a message's; gives false when it was dropped instead.
-    pub(super) fn push_frame(&self, frame: Bytes) -> bool {
+    pub(crate) fn push_frame(&self, frame: Bytes) -> bool {
         self.push_within(self.limit, frame)
     }
 
@@ -160,7 +160,7 @@ impl Outbox {
     }
 
     /// Gives the number of the first message that will be taken, to be told to a new receiver.
-    pub(super) fn first(&self) -> u64 {
+    pub(crate) fn first(&self) -> u64 {
         let mut waiting = self.waiting.lock();
         let first = waiting.parcels.iter().find_map(|parcel| parcel.number);
         waiting.told = first.unwrap_or(waiting.next);
@@ -172,7 +172,7 @@ impl Outbox {
     ///
     /// # Cancel safety
     /// Safe: frames are taken only when they are returned.
-    pub(super) async fn take(&self) -> Option<Vec<Bytes>> {
+    pub(crate) async fn take(&self) -> Option<Vec<Bytes>> {
         loop {
             let frames = self.try_take();
             if !frames.is_empty() {
@@ -218,13 +218,13 @@ impl Outbox {
     }
 
     /// Takes no more frames; those that wait can still be taken.
-    pub(super) fn finish(&self) {
+    pub(crate) fn finish(&self) {
         self.end.send_modify(|end| *end = (*end).max(End::Finished));
         self.arrival.notify_one();
     }
 
     /// Takes no more frames and forgets those that wait.
-    pub(super) fn discard(&self) {
+    pub(crate) fn discard(&self) {
         self.end.send_replace(End::Discarded);
         let mut waiting = self.waiting.lock();
         waiting.parcels = VecDeque::new();
@@ -235,36 +235,36 @@ impl Outbox {
     }
 
     /// Tells whether it takes frames.
-    pub(super) fn is_open(&self) -> bool {
+    pub(crate) fn is_open(&self) -> bool {
         *self.end.borrow() == End::Open
     }
 
     /// Tells whether nothing more is to be sent.
-    pub(super) fn is_discarded(&self) -> bool {
+    pub(crate) fn is_discarded(&self) -> bool {
         *self.end.borrow() == End::Discarded
     }
 
     /// Waits until it takes no more frames.
-    pub(super) async fn ended(&self) {
+    pub(crate) async fn ended(&self) {
         // The sender lives in this outbox, so the wait ends only by what it waits for.
         let mut end = self.end.subscribe();
         let _ended = end.wait_for(|end| *end != End::Open).await;
     }
 
     /// Waits until nothing more is to be sent.
-    pub(super) async fn discarded(&self) {
+    pub(crate) async fn discarded(&self) {
         // As above.
         let mut end = self.end.subscribe();
         let _ended = end.wait_for(|end| *end == End::Discarded).await;
     }
 
     /// Gives how many bytes may wait in it.
-    pub(super) const fn limit(&self) -> u64 {
+    pub(crate) const fn limit(&self) -> u64 {
         self.limit
     }
 
     /// Tells how full it is.
-    pub(super) fn fill(&self) -> Fill {
+    pub(crate) fn fill(&self) -> Fill {
         let waiting = self.waiting.lock();
         let frames = waiting.parcels.len() as u64;
         let Waiting { bytes, dropped, sent, sent_bytes, .. } = *waiting;
@@ -275,7 +275,7 @@ impl Outbox {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::pubsub::wire::{Frame, decode};
+    use crate::pubsub::peers::wire::{Frame, decode};
 
     fn payload(size: usize) -> Bytes {
         wire::message(crate::pubsub::Kind::Channel, 0, 0, b"c", &vec![0; size])

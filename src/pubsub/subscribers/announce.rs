@@ -5,7 +5,7 @@
 use bytes::Bytes;
 
 use super::deliver::Post;
-use super::{Cause, Draft, Error, Kind, PubSub};
+use crate::pubsub::{Cause, Draft, Error, Kind, PubSub};
 
 impl PubSub {
     /// Gives a message of the log entry at `position` to the listeners of this node. If this node was asked for the entry, what it

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{Error, Kind, PubSub};
+use crate::pubsub::{Error, Kind, PubSub};
 
 /// How many subscriptions in the cluster a message has reached, or would reach.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,35 +9,35 @@ use bytes::Bytes;
 use indexmap::{IndexMap, IndexSet};
 
 use super::patterns::Patterns;
-use super::{Config, Error, Kind};
+use crate::pubsub::{Config, Error, Kind};
 
 /// Names a subscriber of this node for the life of the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub(super) struct SubscriberId(u64);
+pub(crate) struct SubscriberId(u64);
 
 /// Who listens to one name.
-pub(super) type Listeners<L> = BTreeMap<SubscriberId, L>;
+pub(crate) type Listeners<L> = BTreeMap<SubscriberId, L>;
 
 /// One subscription that a message reaches.
 #[derive(Debug)]
-pub(super) struct Match<'a, L> {
-    pub(super) subscriber: SubscriberId,
-    pub(super) listener: &'a L,
-    pub(super) kind: Kind,
+pub(crate) struct Match<'a, L> {
+    pub(crate) subscriber: SubscriberId,
+    pub(crate) listener: &'a L,
+    pub(crate) kind: Kind,
     /// The channel or pattern as it was subscribed to.
-    pub(super) name: &'a Bytes,
+    pub(crate) name: &'a Bytes,
 }
 
 /// The most that the table takes.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
-    pub(super) name: u64,
-    pub(super) per_subscriber: usize,
-    pub(super) all: usize,
+pub(crate) struct Limits {
+    pub(crate) name: u64,
+    pub(crate) per_subscriber: usize,
+    pub(crate) all: usize,
 }
 
 impl Limits {
-    pub(super) fn of(config: &Config) -> Self {
+    pub(crate) fn of(config: &Config) -> Self {
         Self {
             name: config.name_limit(),
             per_subscriber: config.subscriptions_per_subscriber_max,
@@ -79,19 +79,19 @@ impl<L> Own<L> {
 /// The subscriptions of this node. `L` is what stands for a subscriber, or for one of its subscriptions, where messages are
 /// delivered.
 #[derive(Debug)]
-pub(super) struct Table<L> {
+pub(crate) struct Table<L> {
     limits: Limits,
     channels: IndexMap<Bytes, Listeners<L>>,
     sharded: IndexMap<Bytes, Listeners<L>>,
-    pub(super) patterns: Patterns<L>,
+    pub(crate) patterns: Patterns<L>,
     subscribers: BTreeMap<SubscriberId, Own<L>>,
     /// Invariant: the sum of all subscribers' subscriptions.
-    pub(super) count: usize,
+    pub(crate) count: usize,
     last_id: u64,
 }
 
 impl<L: Clone> Table<L> {
-    pub(super) fn new(limits: Limits) -> Self {
+    pub(crate) fn new(limits: Limits) -> Self {
         Self {
             limits,
             channels: IndexMap::new(),
@@ -104,7 +104,7 @@ impl<L: Clone> Table<L> {
     }
 
     /// Adds a subscriber that listens to nothing yet. `listener` stands for it where it is not about one subscription.
-    pub(super) fn add(&mut self, listener: L) -> SubscriberId {
+    pub(crate) fn add(&mut self, listener: L) -> SubscriberId {
         self.last_id += 1;
         let id = SubscriberId(self.last_id);
         let (channels, patterns, sharded) = Default::default();
@@ -113,7 +113,7 @@ impl<L: Clone> Table<L> {
     }
 
     /// Removes a subscriber with all its subscriptions, and gives what stood for it.
-    pub(super) fn remove(&mut self, subscriber: SubscriberId) -> Option<L> {
+    pub(crate) fn remove(&mut self, subscriber: SubscriberId) -> Option<L> {
         let own = self.subscribers.remove(&subscriber)?;
         self.count -= own.count();
         for kind in [Kind::Channel, Kind::Pattern, Kind::Sharded] {
@@ -126,7 +126,7 @@ impl<L: Clone> Table<L> {
     ///
     /// # Errors
     /// When a limit is reached, or the subscriber is not in the table any more.
-    pub(super) fn subscribe(
+    pub(crate) fn subscribe(
         &mut self,
         subscriber: SubscriberId,
         kind: Kind,
@@ -169,7 +169,7 @@ impl<L: Clone> Table<L> {
     }
 
     /// Removes a subscription; false when there was none.
-    pub(super) fn unsubscribe(
+    pub(crate) fn unsubscribe(
         &mut self,
         subscriber: SubscriberId,
         kind: Kind,
@@ -199,7 +199,7 @@ impl<L: Clone> Table<L> {
     }
 
     /// Shows every subscription that a message to `channel` reaches: those by the channel first, then those by patterns.
-    pub(super) fn matching(&self, kind: Kind, channel: &[u8], mut visit: impl FnMut(Match<'_, L>)) {
+    pub(crate) fn matching(&self, kind: Kind, channel: &[u8], mut visit: impl FnMut(Match<'_, L>)) {
         let channels = match kind {
             Kind::Channel | Kind::Pattern => &self.channels,
             Kind::Sharded => &self.sharded,
@@ -221,18 +221,18 @@ impl<L: Clone> Table<L> {
     }
 
     /// Gives what a subscriber listens to.
-    pub(super) fn subscriptions(&self, subscriber: SubscriberId, kind: Kind) -> Vec<Bytes> {
+    pub(crate) fn subscriptions(&self, subscriber: SubscriberId, kind: Kind) -> Vec<Bytes> {
         let own = self.subscribers.get(&subscriber);
         own.map_or_else(Vec::new, |own| own.names(kind).iter().cloned().collect())
     }
 
     /// Gives how many names of one kind a subscriber listens to.
-    pub(super) fn count_of(&self, subscriber: SubscriberId, kind: Kind) -> usize {
+    pub(crate) fn count_of(&self, subscriber: SubscriberId, kind: Kind) -> usize {
         self.subscribers.get(&subscriber).map_or(0, |own| own.names(kind).len())
     }
 
     /// Gives every name of one kind that somebody listens to.
-    pub(super) fn names(&self, kind: Kind) -> Box<dyn ExactSizeIterator<Item = &Bytes> + '_> {
+    pub(crate) fn names(&self, kind: Kind) -> Box<dyn ExactSizeIterator<Item = &Bytes> + '_> {
         match kind {
             Kind::Channel => Box::new(self.channels.keys()),
             Kind::Sharded => Box::new(self.sharded.keys()),
@@ -242,14 +242,14 @@ impl<L: Clone> Table<L> {
 
     /// Gives up to `count` names of one kind that stand before the place `end`, and the place of the first of them. Who goes on
     /// from there until place 0 gets every name that stays: one that is removed is replaced by the last one, which was given.
-    pub(super) fn names_before(&self, kind: Kind, end: usize, count: usize) -> (Vec<Bytes>, usize) {
+    pub(crate) fn names_before(&self, kind: Kind, end: usize, count: usize) -> (Vec<Bytes>, usize) {
         let end = end.min(self.names(kind).len());
         let from = end.saturating_sub(count);
         (self.names(kind).skip(from).take(end - from).cloned().collect(), from)
     }
 
     /// Gives how many subscribers listen to a channel by its name.
-    pub(super) fn listeners(&self, kind: Kind, channel: &[u8]) -> usize {
+    pub(crate) fn listeners(&self, kind: Kind, channel: &[u8]) -> usize {
         let channels = match kind {
             Kind::Channel | Kind::Pattern => &self.channels,
             Kind::Sharded => &self.sharded,
@@ -258,7 +258,7 @@ impl<L: Clone> Table<L> {
     }
 
     /// Gives how many different names of one kind somebody listens to.
-    pub(super) fn name_count(&self, kind: Kind) -> usize {
+    pub(crate) fn name_count(&self, kind: Kind) -> usize {
         match kind {
             Kind::Channel => self.channels.len(),
             Kind::Sharded => self.sharded.len(),
@@ -267,7 +267,7 @@ impl<L: Clone> Table<L> {
     }
 
     /// Gives what stands for each subscriber with a subscription of which `is_meant` holds.
-    pub(super) fn who(&self, is_meant: impl Fn(Kind, &[u8]) -> bool) -> impl Iterator<Item = &L> {
+    pub(crate) fn who(&self, is_meant: impl Fn(Kind, &[u8]) -> bool) -> impl Iterator<Item = &L> {
         let meant = move |own: &&Own<L>| {
             let kinds = [Kind::Channel, Kind::Pattern, Kind::Sharded];
             kinds.iter().any(|kind| own.names(*kind).iter().any(|name| is_meant(*kind, name)))
@@ -276,22 +276,22 @@ impl<L: Clone> Table<L> {
     }
 
     /// Gives what was handed in for a subscriber by [`Table::add`].
-    pub(super) fn listener(&self, subscriber: SubscriberId) -> Option<&L> {
+    pub(crate) fn listener(&self, subscriber: SubscriberId) -> Option<&L> {
         self.subscribers.get(&subscriber).map(|own| &own.listener)
     }
 
     /// Gives what was handed in for each subscriber that listens to something.
-    pub(super) fn listening(&self) -> impl Iterator<Item = &L> {
+    pub(crate) fn listening(&self) -> impl Iterator<Item = &L> {
         self.subscribers.values().filter(|own| own.count() > 0).map(|own| &own.listener)
     }
 
     /// Gives what was handed in for each subscriber by [`Table::add`].
-    pub(super) fn all(&self) -> impl Iterator<Item = &L> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &L> {
         self.subscribers.values().map(|own| &own.listener)
     }
 
     /// The same, each with one of the names that it is subscribed to, and how many it has.
-    pub(super) fn all_named(&self) -> impl Iterator<Item = (&L, Option<&Bytes>, usize)> {
+    pub(crate) fn all_named(&self) -> impl Iterator<Item = (&L, Option<&Bytes>, usize)> {
         self.subscribers.values().map(|own| {
             let Own { channels, patterns, sharded, .. } = own;
             let name = channels.first().or_else(|| patterns.first()).or_else(|| sharded.first());

@@ -36,7 +36,7 @@ pub trait Positions: fmt::Debug + Send + Sync {
 
 /// For a process without replicated state: nothing is written, and nothing is waited for.
 #[derive(Debug)]
-pub(super) struct Stateless;
+pub(crate) struct Stateless;
 
 impl Positions for Stateless {
     fn written(&self) -> u64 {
@@ -54,7 +54,7 @@ impl Positions for Stateless {
 
 /// What one queue lets pass, and what it makes wait.
 #[derive(Debug)]
-pub(super) struct CausalGate {
+pub(crate) struct CausalGate {
     positions: Arc<dyn Positions>,
     wait_max: Duration,
     is_causal: AtomicBool,
@@ -64,7 +64,7 @@ pub(super) struct CausalGate {
 
 /// What is to be done with the head of a queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Verdict {
+pub(crate) enum Verdict {
     /// It goes, and the state has what its publisher had written.
     Go,
     /// It goes, and the state has not.
@@ -75,33 +75,33 @@ pub(super) enum Verdict {
 
 /// What a head waits for, and how long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Wait {
+pub(crate) struct Wait {
     position: u64,
     until: Instant,
 }
 
 impl CausalGate {
-    pub(super) fn new(positions: Arc<dyn Positions>, wait_max: Duration) -> Self {
+    pub(crate) fn new(positions: Arc<dyn Positions>, wait_max: Duration) -> Self {
         let (is_causal, given_up) = (AtomicBool::new(false), Mutex::default());
         Self { positions, wait_max, is_causal, given_up }
     }
 
-    pub(super) fn set_causal(&self, is_causal: bool) {
+    pub(crate) fn set_causal(&self, is_causal: bool) {
         self.is_causal.store(is_causal, Ordering::Relaxed);
     }
 
-    pub(super) fn is_causal(&self) -> bool {
+    pub(crate) fn is_causal(&self) -> bool {
         self.is_causal.load(Ordering::Relaxed)
     }
 
     /// Gives until when a message that comes now may wait; none when it need not wait at all.
-    pub(super) fn due(&self, position: u64) -> Option<Instant> {
+    pub(crate) fn due(&self, position: u64) -> Option<Instant> {
         let waits = position > 0 && self.is_causal() && position > self.positions.applied();
         waits.then(|| Instant::now() + self.wait_max)
     }
 
     /// Judges the head of the queue, by what [`CausalGate::due`] said of it.
-    pub(super) fn judge(&self, position: u64, due: Option<Instant>) -> Verdict {
+    pub(crate) fn judge(&self, position: u64, due: Option<Instant>) -> Verdict {
         let Some(until) = due.filter(|_| self.is_causal()) else {
             return Verdict::Go;
         };
@@ -127,7 +127,7 @@ impl CausalGate {
     ///
     /// # Cancel safety
     /// Safe: nothing is kept in it.
-    pub(super) async fn wait(&self, wait: Wait) {
+    pub(crate) async fn wait(&self, wait: Wait) {
         tokio::select! {
             biased;
             () = self.positions.reached(wait.position) => {}

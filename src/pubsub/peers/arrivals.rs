@@ -11,25 +11,25 @@ use crate::ids::NodeId;
 
 /// The incoming streams by publisher.
 #[derive(Debug, Default)]
-pub(super) struct Arrivals(BTreeMap<NodeId, Arrival>);
+pub(crate) struct Arrivals(BTreeMap<NodeId, Arrival>);
 
 /// Names one stream of a publisher; the greater one is the newer one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct StreamId {
+pub(crate) struct StreamId {
     generation: u64,
     attempt: u64,
 }
 
 impl StreamId {
     /// Gives the number that the publisher has given it.
-    pub(super) const fn attempt(self) -> u64 {
+    pub(crate) const fn attempt(self) -> u64 {
         self.attempt
     }
 }
 
 /// What is known about one publisher.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Arrival {
+pub(crate) struct Arrival {
     stream: StreamId,
     lane: u64,
     is_open: bool,
@@ -38,26 +38,26 @@ pub(super) struct Arrival {
     /// The number that the next message should have.
     expected: u64,
     /// How many messages came.
-    pub(super) received: u64,
+    pub(crate) received: u64,
     /// How many are known to be missing.
-    pub(super) missed: u64,
+    pub(crate) missed: u64,
 }
 
 /// Messages that are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Gap {
+pub(crate) struct Gap {
     /// How many; none when nobody knows, and perhaps none at all.
-    pub(super) count: Option<u64>,
+    pub(crate) count: Option<u64>,
 }
 
 impl Gap {
     /// What may be missing of a lane that has ended.
-    pub(super) const UNKNOWN: Self = Self { count: None };
+    pub(crate) const UNKNOWN: Self = Self { count: None };
 }
 
 /// Why nothing more is to be read from a stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum End {
+pub(crate) enum End {
     #[error("a newer stream has taken its place")]
     Superseded,
     #[error("message {found} after message {expected} was due")]
@@ -68,7 +68,7 @@ impl Arrivals {
     /// Begins to hear a stream instead of the one before. A later stream of the same lane shows what the break has cost.
     /// Of another lane, or after another start of the publisher, nobody knows what is missing, unless the one before was ended
     /// cleanly and this one is heard from its first message on.
-    pub(super) fn open(
+    pub(crate) fn open(
         &mut self,
         publisher: NodeId,
         hello: Hello,
@@ -102,7 +102,7 @@ impl Arrivals {
     }
 
     /// Takes in the number that the next message has; gives how many are missing before it.
-    pub(super) fn run(
+    pub(crate) fn run(
         &mut self,
         publisher: NodeId,
         stream: StreamId,
@@ -112,7 +112,7 @@ impl Arrivals {
     }
 
     /// Counts a message.
-    pub(super) fn message(&mut self, publisher: NodeId, stream: StreamId) -> Result<(), End> {
+    pub(crate) fn message(&mut self, publisher: NodeId, stream: StreamId) -> Result<(), End> {
         let arrival = self.current(publisher, stream)?;
         arrival.expected = arrival.expected.saturating_add(1);
         arrival.received += 1;
@@ -120,7 +120,7 @@ impl Arrivals {
     }
 
     /// Tells whether a stream is the one that is heard.
-    pub(super) fn check(&mut self, publisher: NodeId, stream: StreamId) -> Result<(), End> {
+    pub(crate) fn check(&mut self, publisher: NodeId, stream: StreamId) -> Result<(), End> {
         self.current(publisher, stream).map(|_| ())
     }
 
@@ -131,7 +131,7 @@ impl Arrivals {
 
     /// Notes that a stream has ended. Its numbers are remembered until [`Arrivals::forget`], so that what is missing will be
     /// counted.
-    pub(super) fn close(&mut self, publisher: NodeId, stream: StreamId, is_clean: bool) {
+    pub(crate) fn close(&mut self, publisher: NodeId, stream: StreamId, is_clean: bool) {
         if let Ok(arrival) = self.current(publisher, stream) {
             arrival.is_open = false;
             arrival.is_clean = is_clean;
@@ -139,14 +139,14 @@ impl Arrivals {
     }
 
     /// Forgets a peer whose stream has ended, and gives what may be missing of it.
-    pub(super) fn forget(&mut self, publisher: NodeId) -> Option<Gap> {
+    pub(crate) fn forget(&mut self, publisher: NodeId) -> Option<Gap> {
         self.0.get(&publisher).filter(|arrival| !arrival.is_open)?;
         let arrival = self.0.remove(&publisher)?;
         (!arrival.is_clean).then_some(Gap::UNKNOWN)
     }
 
     /// Gives what came from a peer.
-    pub(super) fn get(&self, publisher: NodeId) -> Option<&Arrival> {
+    pub(crate) fn get(&self, publisher: NodeId) -> Option<&Arrival> {
         self.0.get(&publisher)
     }
 }

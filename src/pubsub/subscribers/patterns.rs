@@ -32,7 +32,7 @@ type Group<L> = BTreeMap<Bytes, Listeners<L>>;
 /// channel: one lookup for each different length of beginnings and endings, for each of at most four lengths of parts one for
 /// each byte of the channel, and one glob match for each pattern of the groups found and for each that is nothing but signs.
 #[derive(Debug)]
-pub(super) struct Patterns<L> {
+pub(crate) struct Patterns<L> {
     /// Every pattern with where it stands.
     homes: IndexMap<Bytes, Home>,
     beginnings: Shelf<L>,
@@ -73,7 +73,7 @@ impl<L> Default for Patterns<L> {
 
 impl<L> Patterns<L> {
     /// Adds a listener. `pattern` is kept as it is, so it should own its bytes.
-    pub(super) fn insert(&mut self, pattern: Bytes, subscriber: SubscriberId, listener: L) {
+    pub(crate) fn insert(&mut self, pattern: Bytes, subscriber: SubscriberId, listener: L) {
         let home = match self.homes.get(&pattern) {
             Some(home) => home.clone(),
             None => {
@@ -90,7 +90,7 @@ impl<L> Patterns<L> {
     }
 
     /// Removes a listener, and the pattern with the last one.
-    pub(super) fn remove(&mut self, pattern: &[u8], subscriber: SubscriberId) {
+    pub(crate) fn remove(&mut self, pattern: &[u8], subscriber: SubscriberId) {
         let Some(home) = self.homes.get(pattern).cloned() else { return };
         let is_gone = match self.shelf(&home) {
             Some((shelf, anchor)) => {
@@ -104,7 +104,7 @@ impl<L> Patterns<L> {
     }
 
     /// Gives each pattern that matches `channel`, with who listens by it.
-    pub(super) fn matching<'a>(
+    pub(crate) fn matching<'a>(
         &'a self,
         channel: &'a [u8],
     ) -> impl Iterator<Item = (&'a Bytes, &'a Listeners<L>)> {
@@ -127,18 +127,18 @@ impl<L> Patterns<L> {
 
     /// Tells how many patterns are held against `channel`.
     #[cfg(test)]
-    pub(super) fn candidates(&self, channel: &[u8]) -> usize {
+    pub(crate) fn candidates(&self, channel: &[u8]) -> usize {
         self.groups(channel).map(BTreeMap::len).sum()
     }
 
     /// Gives every pattern.
-    pub(super) fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
+    pub(crate) fn names(&self) -> impl ExactSizeIterator<Item = &Bytes> {
         self.homes.keys()
     }
 
     /// Tells whether nothing is left, not even of the index.
     #[cfg(test)]
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         let shelves = [&self.beginnings, &self.endings, &self.inner];
         self.homes.is_empty()
             && self.others.is_empty()

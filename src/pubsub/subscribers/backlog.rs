@@ -17,7 +17,7 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use tokio::time::Instant;
 
-use super::{Kind, Message};
+use crate::pubsub::{Kind, Message};
 
 /// How many empty places are left alone however few messages there are.
 const GAPS_MIN: usize = 32;
@@ -26,7 +26,7 @@ const ROOM_MAX: usize = 256;
 
 /// What waits.
 #[derive(Debug, Default)]
-pub(super) struct Backlog {
+pub(crate) struct Backlog {
     strict: VecDeque<Entry>,
     loose: VecDeque<Place>,
     /// The number of the first place of `loose`; those behind it are numbered on.
@@ -36,25 +36,25 @@ pub(super) struct Backlog {
     /// How many entries were pushed.
     arrivals: u64,
     /// The bytes of `strict`, with bookkeeping.
-    pub(super) strict_bytes: u64,
+    pub(crate) strict_bytes: u64,
     /// The bytes of all, with bookkeeping.
-    pub(super) bytes: u64,
+    pub(crate) bytes: u64,
     /// How many messages were published that wait here or are stood for by one that does.
-    pub(super) published: u64,
+    pub(crate) published: u64,
 }
 
 /// A message that waits.
 #[derive(Debug)]
-pub(super) struct Waiting {
-    pub(super) message: Message,
+pub(crate) struct Waiting {
+    pub(crate) message: Message,
     /// Until when it may wait for the state of this node; none when that has it already. A message that replaces an older one
     /// keeps the earlier of both, so that the wait stays bounded.
-    pub(super) due: Option<Instant>,
+    pub(crate) due: Option<Instant>,
 }
 
 impl Waiting {
     /// Gives what it weighs against the limits.
-    pub(super) fn cost(&self) -> u64 {
+    pub(crate) fn cost(&self) -> u64 {
         let Message { pattern, channel, payload, .. } = &self.message;
         let pattern = pattern.as_ref().map_or(0, |pattern| pattern.len());
         (channel.len() + payload.len() + pattern + size_of::<Place>()) as u64
@@ -97,14 +97,14 @@ impl Key {
 
 impl Backlog {
     /// Appends a message that is never dropped.
-    pub(super) fn push_strict(&mut self, waiting: Waiting) {
+    pub(crate) fn push_strict(&mut self, waiting: Waiting) {
         let entry = self.enter(waiting);
         self.strict_bytes = self.strict_bytes.saturating_add(entry.waiting.cost());
         self.strict.push_back(entry);
     }
 
     /// Appends a message that may be dropped, and if `is_latest`, may be replaced.
-    pub(super) fn push_loose(&mut self, waiting: Waiting, is_latest: bool) {
+    pub(crate) fn push_loose(&mut self, waiting: Waiting, is_latest: bool) {
         let entry = self.enter(waiting);
         if is_latest {
             let number = self.first_place + self.loose.len() as u64;
@@ -121,7 +121,7 @@ impl Backlog {
     }
 
     /// Takes out the message that waits of the same subscription and channel, if one does, and has `newer` stand for it.
-    pub(super) fn replace(&mut self, newer: &mut Waiting) -> bool {
+    pub(crate) fn replace(&mut self, newer: &mut Waiting) -> bool {
         if self.latest.is_empty() {
             return false;
         }
@@ -153,7 +153,7 @@ impl Backlog {
     }
 
     /// Drops the oldest message that may be dropped, and gives for how many it stood.
-    pub(super) fn drop_oldest(&mut self) -> Option<u64> {
+    pub(crate) fn drop_oldest(&mut self) -> Option<u64> {
         self.loose_front()?;
         self.pop_loose().map(|dropped| dropped.published())
     }
@@ -170,7 +170,7 @@ impl Backlog {
     }
 
     /// Shows the oldest message.
-    pub(super) fn front(&mut self) -> Option<&Waiting> {
+    pub(crate) fn front(&mut self) -> Option<&Waiting> {
         let entry = match self.is_loose_next()? {
             true => self.loose.front()?.entry.as_ref(),
             false => self.strict.front(),
@@ -179,7 +179,7 @@ impl Backlog {
     }
 
     /// Takes the oldest message.
-    pub(super) fn pop(&mut self) -> Option<Message> {
+    pub(crate) fn pop(&mut self) -> Option<Message> {
         let waiting = match self.is_loose_next()? {
             true => self.pop_loose(),
             false => self.pop_strict(),
@@ -237,18 +237,18 @@ impl Backlog {
     }
 
     /// Tells whether messages wait, and none of them may be dropped.
-    pub(super) fn is_strict(&self) -> bool {
+    pub(crate) fn is_strict(&self) -> bool {
         self.loose.is_empty() && !self.strict.is_empty()
     }
 
     /// Gives how many messages wait.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         (self.strict.len() + self.loose.len()).saturating_sub(self.gaps)
     }
 
     /// Gives how many places there are, the empty ones too.
     #[cfg(test)]
-    pub(super) fn places(&self) -> usize {
+    pub(crate) fn places(&self) -> usize {
         self.strict.len() + self.loose.len()
     }
 }

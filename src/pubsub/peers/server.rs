@@ -1,6 +1,6 @@
 //! The other end of peers' lanes: reads what they publish, and answers what they ask.
 //!
-//! Owns the task of one incoming stream. Does not open streams, and does not know the answers: those are in `answer.rs`. Invariant: reading never waits for answering, so a peer
+//! Owns the task of one incoming stream. Does not open streams, and does not know the answers: those are in `queries/answer.rs`. Invariant: reading never waits for answering, so a peer
 //! that reads no answers cannot hold up its own messages, and answers it does not read are bounded.
 
 use std::sync::Arc;
@@ -10,12 +10,12 @@ use bytes::Bytes;
 use tokio::time::timeout;
 
 use super::arrivals::{End, StreamId};
-use super::deliver::Post;
-use super::effect::{Fault, WayBack};
-use super::hub::{Hub, State};
-use super::interest::{Event, Name};
 use super::wire::{self, Control, Frame, Hello, Publication, Question};
 use crate::ids::NodeId;
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::interest::effect::{Fault, WayBack};
+use crate::pubsub::interest::{Event, Name};
+use crate::pubsub::subscribers::deliver::Post;
 use crate::transport::{FrameReceiver, FrameSender, Inbound, Remote};
 
 /// How many bytes of answers may wait for a peer, if two messages are not larger.
@@ -62,7 +62,7 @@ impl Stop {
 }
 
 /// Serves one incoming stream until it ends.
-pub(super) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
+pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
     let Inbound { remote, mut sender, mut receiver, .. } = inbound;
     let room = ANSWERS_MAX.max(hub.config.message_max.as_u64().saturating_mul(2));
     let way_back = Arc::new(WayBack::new(room));

@@ -11,7 +11,7 @@ use crate::ids::NodeId;
 
 /// Questions under way. `A` is what the answers add up to.
 #[derive(Debug)]
-pub(super) struct Gather<A> {
+pub(crate) struct Gather<A> {
     last_id: u64,
     waits: BTreeMap<u64, Wait<A>>,
 }
@@ -27,10 +27,10 @@ struct Wait<A> {
 
 /// What answers added up to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Gathered<A> {
-    pub(super) sum: A,
+pub(crate) struct Gathered<A> {
+    pub(crate) sum: A,
     /// Whether every peer has answered that there is; otherwise there may be more.
-    pub(super) is_whole: bool,
+    pub(crate) is_whole: bool,
 }
 
 impl<A> Default for Gather<A> {
@@ -41,13 +41,13 @@ impl<A> Default for Gather<A> {
 
 impl<A> Gather<A> {
     /// Gives an id that was not given before; never zero.
-    pub(super) const fn next_id(&mut self) -> u64 {
+    pub(crate) const fn next_id(&mut self) -> u64 {
         self.last_id += 1;
         self.last_id
     }
 
     /// Waits for `peers` to answer `id`. Their sum, begun with `begun`, comes by the receiver; at once when there are none.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         &mut self,
         id: u64,
         begun: Gathered<A>,
@@ -61,7 +61,7 @@ impl<A> Gather<A> {
     }
 
     /// Takes an answer, or a piece of one if it is not the last. What nobody waits for is ignored.
-    pub(super) fn answered(
+    pub(crate) fn answered(
         &mut self,
         id: u64,
         peer: NodeId,
@@ -75,7 +75,7 @@ impl<A> Gather<A> {
     }
 
     /// The same, where `add` tells whether the piece was the last.
-    pub(super) fn take(&mut self, id: u64, peer: NodeId, add: impl FnOnce(&mut A) -> bool) {
+    pub(crate) fn take(&mut self, id: u64, peer: NodeId, add: impl FnOnce(&mut A) -> bool) {
         let Some(wait) = self.waits.get_mut(&id) else { return };
         if wait.left.contains(&peer) && add(&mut wait.sum) {
             wait.left.remove(&peer);
@@ -84,7 +84,7 @@ impl<A> Gather<A> {
     }
 
     /// No answer will come from `peer` any more.
-    pub(super) fn lost(&mut self, peer: NodeId) {
+    pub(crate) fn lost(&mut self, peer: NodeId) {
         let waiting: Vec<u64> = self.waits.keys().copied().collect();
         for id in waiting {
             if let Some(wait) = self.waits.get_mut(&id)
@@ -97,12 +97,12 @@ impl<A> Gather<A> {
     }
 
     /// Ends a question; gives what has come so far and who has not answered. None when it has ended before.
-    pub(super) fn give_up(&mut self, id: u64) -> Option<(A, BTreeSet<NodeId>)> {
+    pub(crate) fn give_up(&mut self, id: u64) -> Option<(A, BTreeSet<NodeId>)> {
         self.waits.remove(&id).map(|wait| (wait.sum, wait.left))
     }
 
     /// Gives how many questions are under way.
-    pub(super) fn len(&self) -> usize {
+    pub(crate) fn len(&self) -> usize {
         self.waits.len()
     }
 

@@ -13,10 +13,10 @@
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
-use super::Kind;
-use super::interest::Name;
-use super::requests::frame;
 use crate::codec;
+use crate::pubsub::Kind;
+use crate::pubsub::interest::Name;
+use crate::pubsub::requests::frame;
 
 const MESSAGE: u8 = 0;
 const CONTROL: u8 = 1;
@@ -27,13 +27,13 @@ const HEADER: usize = 1 + 1 + 8 + 8 + 4;
 /// The most bytes of a control frame: what one may make this node allocate stays a small multiple of it.
 const CONTROL_MAX: usize = 1024 * 1024;
 /// Lists are cut into pieces of about this many bytes, so that they fit control frames.
-pub(super) const PIECE_MAX: usize = 256 * 1024;
+pub(crate) const PIECE_MAX: usize = 256 * 1024;
 /// The most names in one prune or graft.
-pub(super) const NAMES_MAX: usize = PIECE_MAX / 8 + 2;
+pub(crate) const NAMES_MAX: usize = PIECE_MAX / 8 + 2;
 
 /// Everything that goes over a lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Frame {
+pub(crate) enum Frame {
     /// Something was published.
     Message(Publication),
     /// Anything else.
@@ -46,20 +46,20 @@ pub(super) enum Frame {
 
 /// A message on its way to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Publication {
-    pub(super) kind: Kind,
+pub(crate) struct Publication {
+    pub(crate) kind: Kind,
     /// Not zero: the publisher wants to know how many subscriptions it reached. Several messages may have the same.
-    pub(super) count_id: u64,
+    pub(crate) count_id: u64,
     /// The log position of the last write of the publisher's node.
-    pub(super) position: u64,
-    pub(super) channel: Bytes,
-    pub(super) payload: Bytes,
+    pub(crate) position: u64,
+    pub(crate) channel: Bytes,
+    pub(crate) payload: Bytes,
 }
 
 /// What a lane carries beside messages. The publisher says the first five and the last two, the listener the others, on the
 /// way back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Control {
+pub(crate) enum Control {
     /// The first frame of a stream.
     Hello(Hello),
     /// The messages that follow are numbered from `first` on, each one higher, until the next run.
@@ -93,20 +93,20 @@ pub(super) enum Control {
 
 /// Where a lane's stream begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Hello {
+pub(crate) struct Hello {
     /// The publisher's start. With `attempt` it says which of two streams is the newer one.
-    pub(super) generation: u64,
+    pub(crate) generation: u64,
     /// Grows with every stream that the publisher opens.
-    pub(super) attempt: u64,
+    pub(crate) attempt: u64,
     /// Which lane this is. The numbers of messages go on from one stream to the next of the same lane.
-    pub(super) lane: u64,
+    pub(crate) lane: u64,
     /// The number of the first message that may come.
-    pub(super) next: u64,
+    pub(crate) next: u64,
 }
 
 /// What a node may be asked about its own subscribers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Question {
+pub(crate) enum Question {
     /// Which names somebody listens to.
     Names { kind: Kind, pattern: Option<Bytes> },
     /// How many listen to each of these.
@@ -117,7 +117,7 @@ pub(super) enum Question {
 
 /// What it answers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Answer {
+pub(crate) enum Answer {
     /// To [`Question::Names`].
     Names(Vec<Bytes>),
     /// To [`Question::Counts`] and [`Question::Receivers`], in the same order.
@@ -126,7 +126,7 @@ pub(super) enum Answer {
 
 /// Bytes that no node of this version sends.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Error {
+pub(crate) enum Error {
     #[error("message frame of {0} bytes is cut short")]
     Short(usize),
     #[error("unknown frame {0}")]
@@ -139,7 +139,7 @@ pub(super) enum Error {
 
 /// Encodes a message and gives its frame.
 #[cfg(test)]
-pub(super) fn message(
+pub(crate) fn message(
     kind: Kind,
     count_id: u64,
     position: u64,
@@ -150,7 +150,7 @@ pub(super) fn message(
 }
 
 /// Encodes messages to one channel, each a position and a payload. Their frames share one piece of memory.
-pub(super) fn messages<'a>(
+pub(crate) fn messages<'a>(
     kind: Kind,
     count_id: u64,
     channel: &[u8],
@@ -171,7 +171,7 @@ pub(super) fn messages<'a>(
 }
 
 /// Encodes anything else.
-pub(super) fn control(control: &Control) -> Bytes {
+pub(crate) fn control(control: &Control) -> Bytes {
     let mut frame = BytesMut::with_capacity(32);
     frame.put_u8(CONTROL);
     codec::encode_into(control, &mut frame);
@@ -179,7 +179,7 @@ pub(super) fn control(control: &Control) -> Bytes {
 }
 
 /// Decodes one frame.
-pub(super) fn decode(mut frame: Bytes) -> Result<Frame, Error> {
+pub(crate) fn decode(mut frame: Bytes) -> Result<Frame, Error> {
     let size = frame.len();
     match frame.try_get_u8().map_err(|_| Error::Short(size))? {
         MESSAGE => publication(frame).ok_or(Error::Short(size)).map(Frame::Message),
@@ -210,7 +210,7 @@ fn publication(mut frame: Bytes) -> Option<Publication> {
 }
 
 /// Cuts a list into pieces of about [`PIECE_MAX`] bytes and no more than [`NAMES_MAX`] names; at least one, perhaps empty.
-pub(super) fn pieces<T>(names: Vec<T>, length: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+pub(crate) fn pieces<T>(names: Vec<T>, length: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
     let mut pieces = Vec::new();
     let mut piece = Vec::new();
     let mut size = 0;

@@ -9,15 +9,15 @@ use crate::ids::NodeId;
 
 /// The sums of one run, and what each peer has still to answer.
 #[derive(Debug)]
-pub(super) struct Tally {
-    pub(super) sums: Vec<u64>,
+pub(crate) struct Tally {
+    pub(crate) sums: Vec<u64>,
     /// The places in `sums`, in the order of the peers' ids.
-    pub(super) open: Vec<(NodeId, Range<usize>)>,
+    pub(crate) open: Vec<(NodeId, Range<usize>)>,
 }
 
 impl Tally {
     /// Adds a peer's next answers. Tells whether it has answered everything.
-    pub(super) fn add(&mut self, peer: NodeId, counts: impl Iterator<Item = u64>) -> bool {
+    pub(crate) fn add(&mut self, peer: NodeId, counts: impl Iterator<Item = u64>) -> bool {
         let found = self.open.binary_search_by_key(&peer, |(id, _)| *id);
         let Some((_, open)) = found.ok().and_then(|at| self.open.get_mut(at)) else { return true };
         for (count, place) in counts.zip(&mut *open) {

@@ -5,14 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use super::{Cause, Lost};
+use crate::pubsub::{Cause, Lost};
 
 /// From how many causes on further publishers are not told apart: what they lose is told as [`Cause::Links`].
 const CAUSES_MAX: usize = 64;
 
 /// The losses that wait to be told.
 #[derive(Debug, Default)]
-pub(super) struct Losses(BTreeMap<Cause, Missing>);
+pub(crate) struct Losses(BTreeMap<Cause, Missing>);
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Missing {
@@ -23,7 +23,7 @@ struct Missing {
 
 impl Losses {
     /// Adds a loss to what waits; none is a number that nobody knows. Nothing is not a loss.
-    pub(super) fn add(&mut self, cause: Cause, count: Option<u64>) {
+    pub(crate) fn add(&mut self, cause: Cause, count: Option<u64>) {
         if count == Some(0) {
             return;
         }
@@ -37,7 +37,7 @@ impl Losses {
     }
 
     /// Takes the next loss to tell: of each cause first what was counted, then that there is more.
-    pub(super) fn take(&mut self) -> Option<Lost> {
+    pub(crate) fn take(&mut self) -> Option<Lost> {
         let mut first = self.0.first_entry()?;
         let (cause, missing) = (*first.key(), first.get_mut());
         let count = (missing.counted > 0).then(|| std::mem::take(&mut missing.counted));

@@ -7,33 +7,33 @@ use std::sync::Arc;
 
 use tokio::sync::{Notify, oneshot};
 
-use super::arrivals::{End, Gap, StreamId};
-use super::hub::{Hub, State};
-use super::interest::{Action, Event, Name, Ticket};
-use super::outbox::Outbox;
-use super::table::SubscriberId;
-use super::wire::{self, Control, Hello};
-use super::{Cause, Kind};
+use super::{Action, Event, Name, Ticket};
 use crate::ids::NodeId;
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::peers::arrivals::{End, Gap, StreamId};
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::wire::{self, Control, Hello};
+use crate::pubsub::subscribers::table::SubscriberId;
+use crate::pubsub::{Cause, Kind};
 
 /// The way back of the stream that is heard from one publisher.
 #[derive(Debug)]
-pub(super) struct WayBack {
-    pub(super) answers: Arc<Outbox>,
+pub(crate) struct WayBack {
+    pub(crate) answers: Arc<Outbox>,
     /// Told when a graft is under way.
-    pub(super) grafting: Notify,
+    pub(crate) grafting: Notify,
 }
 
 impl WayBack {
     /// Makes one in which `room` bytes of answers may wait.
-    pub(super) fn new(room: u64) -> Self {
+    pub(crate) fn new(room: u64) -> Self {
         Self { answers: Arc::new(Outbox::new(room)), grafting: Notify::new() }
     }
 }
 
 /// What a peer has said and must not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Fault {
+pub(crate) enum Fault {
     #[error("a frame that a listener does not send here")]
     Misplaced,
     #[error("{found} names in one frame exceed the limit of {}", wire::NAMES_MAX)]
@@ -49,7 +49,7 @@ pub(super) enum Fault {
 }
 
 /// Judges the names that a peer has sent.
-pub(super) fn check(names: &[Name], limit: u64) -> Result<(), Fault> {
+pub(crate) fn check(names: &[Name], limit: u64) -> Result<(), Fault> {
     if names.len() > wire::NAMES_MAX {
         return Err(Fault::Names { found: names.len() });
     }
@@ -69,7 +69,7 @@ pub(super) fn check(names: &[Name], limit: u64) -> Result<(), Fault> {
 impl State {
     /// Carries out what the interest table has decided. Gives what is for the caller: the ticket of a subscription, and the names
     /// that are to be pruned on the stream that it reads.
-    pub(super) fn carry_out(&mut self, actions: Vec<Action>) -> Result<Outcome, Fault> {
+    pub(crate) fn carry_out(&mut self, actions: Vec<Action>) -> Result<Outcome, Fault> {
         let mut outcome = Outcome::default();
         for action in actions {
             match action {
@@ -111,21 +111,21 @@ impl State {
     }
 
     /// Takes in what happened to the interest, where nobody is to blame and nothing is left to the caller.
-    pub(super) fn note(&mut self, event: Event<'_>) {
+    pub(crate) fn note(&mut self, event: Event<'_>) {
         let actions = self.interest.handle(event);
         // Such events neither acknowledge nor refuse anything.
         let _outcome = self.carry_out(actions);
     }
 
     /// Tells every subscriber that messages from a publisher are missing.
-    pub(super) fn tell_all(&self, publisher: NodeId, gap: Option<Gap>) {
+    pub(crate) fn tell_all(&self, publisher: NodeId, gap: Option<Gap>) {
         let Some(Gap { count }) = gap else { return };
         let cause = Cause::Link { publisher };
         self.table.listening().for_each(|listener| listener.queue.lost(cause, count));
     }
 
     /// Begins to hear a stream.
-    pub(super) fn open(
+    pub(crate) fn open(
         &mut self,
         publisher: NodeId,
         hello: Hello,
@@ -139,7 +139,7 @@ impl State {
     }
 
     /// Notes that a stream has ended.
-    pub(super) fn close(&mut self, publisher: NodeId, stream: StreamId, is_clean: bool) {
+    pub(crate) fn close(&mut self, publisher: NodeId, stream: StreamId, is_clean: bool) {
         if self.arrivals.check(publisher, stream).is_err() {
             return;
         }
@@ -152,19 +152,19 @@ impl State {
     }
 
     /// Forgets a peer that has no lane any more, unless its stream is still heard.
-    pub(super) fn forget(&mut self, publisher: NodeId) {
+    pub(crate) fn forget(&mut self, publisher: NodeId) {
         let gap = self.arrivals.forget(publisher);
         self.tell_all(publisher, gap);
         self.note(Event::Forgotten(publisher));
     }
 
     /// Tells every subscriber that publishers may have come and gone of which nobody here knows.
-    pub(super) fn tell_of_strangers(&self) {
+    pub(crate) fn tell_of_strangers(&self) {
         self.table.listening().for_each(|listener| listener.queue.lost(Cause::Links, None));
     }
 
     /// Takes in a subscription that has just been put into the table; gives what it has to wait for.
-    pub(super) fn subscribed(
+    pub(crate) fn subscribed(
         &mut self,
         subscriber: SubscriberId,
         kind: Kind,
@@ -182,7 +182,7 @@ impl State {
 
     /// Takes in a message that reached nobody; adds what is to be pruned at its publisher to `prunes`, which are to be said under
     /// the same lock.
-    pub(super) fn unwanted(
+    pub(crate) fn unwanted(
         &mut self,
         publisher: NodeId,
         kind: Kind,
@@ -204,7 +204,7 @@ impl State {
 
     /// Says to a publisher what nobody here listens to. To be called under the lock in which that was found, so that no graft
     /// overtakes it.
-    pub(super) fn prune(&self, publisher: NodeId, names: Vec<Name>) {
+    pub(crate) fn prune(&self, publisher: NodeId, names: Vec<Name>) {
         if !names.is_empty()
             && let Some(way_back) = self.ways_back.get(&publisher)
         {
@@ -223,26 +223,26 @@ impl State {
 
 /// What is left to the caller of [`State::carry_out`].
 #[derive(Debug, Default)]
-pub(super) struct Outcome {
-    pub(super) ticket: Option<Ticket>,
-    pub(super) prunes: Vec<Name>,
+pub(crate) struct Outcome {
+    pub(crate) ticket: Option<Ticket>,
+    pub(crate) prunes: Vec<Name>,
 }
 
 /// The wait until a subscription is in effect. Dropped, it is not waited for any more.
 #[derive(Debug)]
-pub(super) struct Effect {
+pub(crate) struct Effect {
     hub: Arc<Hub>,
     ticket: Ticket,
     done: oneshot::Receiver<()>,
 }
 
 impl Effect {
-    pub(super) fn new(hub: &Arc<Hub>, (ticket, done): (Ticket, oneshot::Receiver<()>)) -> Self {
+    pub(crate) fn new(hub: &Arc<Hub>, (ticket, done): (Ticket, oneshot::Receiver<()>)) -> Self {
         Self { hub: Arc::clone(hub), ticket, done }
     }
 
     /// Waits for it.
-    pub(super) async fn wait(&mut self) {
+    pub(crate) async fn wait(&mut self) {
         // The sender is dropped when this node stops, and then nothing is to be waited for.
         let _stopped = (&mut self.done).await;
     }

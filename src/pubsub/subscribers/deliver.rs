@@ -5,22 +5,22 @@
 
 use bytes::Bytes;
 
-use super::hub::{Listener, State};
-use super::interest::Event;
 use super::queue::Pushed;
 use super::table::SubscriberId;
-use super::{Kind, Message, Policy};
+use crate::pubsub::hub::{Listener, State};
+use crate::pubsub::interest::Event;
+use crate::pubsub::{Kind, Message, Policy};
 
 /// Smaller messages are copied out of the buffer they came in, which may be much larger than they are.
 const COPY_MAX: usize = 16 * 1024;
 
 /// A message on its way to listeners.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Post<'a> {
-    pub(super) channel: &'a [u8],
-    pub(super) payload: &'a Bytes,
+pub(crate) struct Post<'a> {
+    pub(crate) channel: &'a [u8],
+    pub(crate) payload: &'a Bytes,
     /// The log position of the last write of its publisher's node.
-    pub(super) position: u64,
+    pub(crate) position: u64,
 }
 
 /// Copies the channel and the small payloads of a run into one piece of memory.
@@ -37,13 +37,13 @@ fn own_run(channel: &[u8], run: &[Post<'_>]) -> (Bytes, Vec<Bytes>) {
 }
 
 /// Gives a payload that does not keep a much larger buffer alive.
-pub(super) fn own(payload: &Bytes) -> Bytes {
+pub(crate) fn own(payload: &Bytes) -> Bytes {
     if payload.len() < COPY_MAX { Bytes::copy_from_slice(payload) } else { payload.clone() }
 }
 
 impl State {
     /// Delivers a message to the listeners of this node; gives how many subscriptions it reached.
-    pub(super) fn deliver(&mut self, kind: Kind, post: Post<'_>) -> u64 {
+    pub(crate) fn deliver(&mut self, kind: Kind, post: Post<'_>) -> u64 {
         let mut reached = [0];
         self.deliver_run(kind, &[post], &mut reached);
         let [reached] = reached;
@@ -51,7 +51,7 @@ impl State {
     }
 
     /// Delivers messages to one channel, in their order; adds to `reached` how many subscriptions each of them reached.
-    pub(super) fn deliver_run(&mut self, kind: Kind, run: &[Post<'_>], reached: &mut [u64]) {
+    pub(crate) fn deliver_run(&mut self, kind: Kind, run: &[Post<'_>], reached: &mut [u64]) {
         let Some(Post { channel, .. }) = run.first() else { return };
         let mut owned = None;
         let mut overflowed: Vec<SubscriberId> = Vec::new();

@@ -13,20 +13,20 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
 use super::gather::Gathered;
-use super::hub::Hub;
-use super::interest::Name;
-use super::outbox::Outbox;
-use super::wire::{self, Answer, Control, Question};
-use super::{Error, Kind, Reach};
 use crate::command::glob::Glob;
 use crate::ids::NodeId;
+use crate::pubsub::hub::Hub;
+use crate::pubsub::interest::Name;
+use crate::pubsub::peers::outbox::Outbox;
+use crate::pubsub::peers::wire::{self, Answer, Control, Question};
+use crate::pubsub::{Error, Kind, Reach};
 
 /// How long after a member was asked for its lane it is asked again.
 const ATTACH_AGAIN: Duration = Duration::from_millis(250);
 
 impl Hub {
     /// Gives the names that somebody in the cluster listens to, in order.
-    pub(super) async fn names(
+    pub(crate) async fn names(
         self: &Arc<Self>,
         kind: Kind,
         pattern: Option<Bytes>,
@@ -48,7 +48,7 @@ impl Hub {
     }
 
     /// Gives how many subscribers in the cluster listen to each channel.
-    pub(super) async fn subscriber_counts(
+    pub(crate) async fn subscriber_counts(
         self: &Arc<Self>,
         kind: Kind,
         channels: Vec<Bytes>,
@@ -74,7 +74,7 @@ impl Hub {
     }
 
     /// Gives how many subscriptions in the cluster a message to each channel reaches.
-    pub(super) async fn receivers(self: &Arc<Self>, names: Vec<Name>) -> Vec<u64> {
+    pub(crate) async fn receivers(self: &Arc<Self>, names: Vec<Name>) -> Vec<u64> {
         let mut counts = Vec::with_capacity(names.len());
         for names in wire::pieces(names, |(_, channel)| channel.len()) {
             let mut sums = vec![0_u64; names.len()];
@@ -127,7 +127,7 @@ impl Hub {
     }
 
     /// Makes sure that everything published on `peer` from now on reaches this node.
-    pub(super) async fn attach(
+    pub(crate) async fn attach(
         self: &Arc<Self>,
         peer: NodeId,
         address: SocketAddr,

@@ -5,10 +5,10 @@
 
 use bytes::Bytes;
 
-use super::Kind;
-use super::hub::Hub;
-use super::wire::{Answer, PIECE_MAX, Question};
 use crate::command::glob::Glob;
+use crate::pubsub::Kind;
+use crate::pubsub::hub::Hub;
+use crate::pubsub::peers::wire::{Answer, PIECE_MAX, Question};
 
 /// How many names are looked at under one lock.
 const SLICE: usize = 1024;
@@ -19,7 +19,7 @@ impl Hub {
     ///
     /// # Cancel safety
     /// Safe: what was given is given, and the rest is not.
-    pub(super) async fn answer(
+    pub(crate) async fn answer(
         &self,
         question: &Question,
         mut give: impl FnMut(Answer, bool) -> bool,

@@ -14,14 +14,14 @@ use tokio::time::{Instant, sleep_until};
 use super::backlog::{Backlog, Waiting};
 use super::causal::{CausalGate, Verdict, Wait};
 use super::losses::Losses;
-use super::{Cause, Delivery, Error, Message, Policy, QueueLimits};
+use crate::pubsub::{Cause, Delivery, Error, Message, Policy, QueueLimits};
 
 /// What waits for a subscriber.
 #[derive(Debug)]
-pub(super) struct Queue {
+pub(crate) struct Queue {
     limits: QueueLimits,
     /// Lets the head of a causal queue wait for the state.
-    pub(super) gate: CausalGate,
+    pub(crate) gate: CausalGate,
     inner: Mutex<Inner>,
     /// Something has arrived, or the queue has ended.
     arrival: Notify,
@@ -82,7 +82,7 @@ pub struct Counters {
 
 /// The counters of all subscribers that a node has had.
 #[derive(Debug, Default)]
-pub(super) struct Totals {
+pub(crate) struct Totals {
     lost_slow: AtomicU64,
     lost_link: AtomicU64,
     lost_uncounted: AtomicU64,
@@ -91,7 +91,7 @@ pub(super) struct Totals {
 }
 
 impl Totals {
-    pub(super) fn counters(&self) -> Counters {
+    pub(crate) fn counters(&self) -> Counters {
         Counters {
             lost_slow: self.lost_slow.load(Ordering::Relaxed),
             lost_link: self.lost_link.load(Ordering::Relaxed),
@@ -121,7 +121,7 @@ pub struct QueueReport {
 
 /// What became of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Pushed {
+pub(crate) enum Pushed {
     /// It waits to be received.
     Queued,
     /// There was no room for it, though nothing else could be dropped: it is lost, and will be told.
@@ -133,14 +133,14 @@ pub(super) enum Pushed {
 }
 
 impl Queue {
-    pub(super) fn new(limits: QueueLimits, gate: CausalGate, totals: Arc<Totals>) -> Self {
+    pub(crate) fn new(limits: QueueLimits, gate: CausalGate, totals: Arc<Totals>) -> Self {
         let (inner, arrival, ending) = (Mutex::default(), Notify::new(), Notify::new());
         Self { limits, gate, inner, arrival, ending, totals }
     }
 
     /// Appends a message as [`Queue::push_all`] does.
     #[cfg(test)]
-    pub(super) fn push(&self, policy: Policy, message: Message) -> Pushed {
+    pub(crate) fn push(&self, policy: Policy, message: Message) -> Pushed {
         let mut pushed = Pushed::Ended;
         self.push_all(policy, [message].into_iter(), |what| pushed = what);
         pushed
@@ -148,7 +148,7 @@ impl Queue {
 
     /// Appends messages, makes room for them as the policies of those that wait and of their own say, and tells of each what
     /// became of it. Their receiver is woken once.
-    pub(super) fn push_all(
+    pub(crate) fn push_all(
         &self,
         policy: Policy,
         messages: impl Iterator<Item = Message>,
@@ -225,7 +225,7 @@ impl Queue {
     }
 
     /// Lets the subscriber know, before its next message, that messages are missing: how many, or none when nobody knows.
-    pub(super) fn lost(&self, cause: Cause, lost: Option<u64>) {
+    pub(crate) fn lost(&self, cause: Cause, lost: Option<u64>) {
         let mut inner = self.inner.lock();
         if inner.end.is_none() {
             self.lose(&mut inner, cause, lost);
@@ -269,7 +269,7 @@ impl Queue {
     }
 
     /// Takes what is to be told next, if there is something and it need not wait: losses before messages.
-    pub(super) fn try_receive(&self) -> Result<Option<Delivery>, Error> {
+    pub(crate) fn try_receive(&self) -> Result<Option<Delivery>, Error> {
         Ok(match self.next(false)? {
             Next::Delivery(delivery) => Some(delivery),
             Next::Behind(_) | Next::Empty => None,
@@ -277,7 +277,7 @@ impl Queue {
     }
 
     /// Takes what is to be told next and all that waits behind it, until it weighs `bytes_max`; gives how much it took.
-    pub(super) fn try_receive_many(
+    pub(crate) fn try_receive_many(
         &self,
         to: &mut Vec<Delivery>,
         bytes_max: u64,
@@ -359,7 +359,7 @@ impl Queue {
     }
 
     /// Takes what is to be told next, and waits for it if need be.
-    pub(super) async fn receive(&self) -> Result<Delivery, Error> {
+    pub(crate) async fn receive(&self) -> Result<Delivery, Error> {
         loop {
             let next = self.next(true)?;
             let wait = match next {
@@ -380,13 +380,13 @@ impl Queue {
     }
 
     /// Has a causal queue begin, or end, to let messages wait for the state.
-    pub(super) fn set_causal(&self, is_causal: bool) {
+    pub(crate) fn set_causal(&self, is_causal: bool) {
         self.gate.set_causal(is_causal);
         self.arrival.notify_one();
     }
 
     /// Waits until no more will come, and says why. Takes nothing; what waits may still be there.
-    pub(super) async fn ended(&self) -> Error {
+    pub(crate) async fn ended(&self) -> Error {
         loop {
             let deadline = {
                 let mut inner = self.inner.lock();
@@ -408,13 +408,13 @@ impl Queue {
     }
 
     /// Lets what waits be received, and then nothing more.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.inner.lock().end.get_or_insert(Error::Closed);
         self.notify_end();
     }
 
     /// Tells how full it is.
-    pub(super) fn report(&self) -> QueueReport {
+    pub(crate) fn report(&self) -> QueueReport {
         let inner = self.inner.lock();
         let (queued, queued_bytes) = (inner.backlog.len() as u64, inner.backlog.bytes);
         QueueReport { queued, queued_bytes, counters: inner.counters }
@@ -422,7 +422,7 @@ impl Queue {
 
     /// Gives how many places the backlog takes, the empty ones too.
     #[cfg(test)]
-    pub(super) fn places(&self) -> usize {
+    pub(crate) fn places(&self) -> usize {
         self.inner.lock().backlog.places()
     }
 }

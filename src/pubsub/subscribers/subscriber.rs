@@ -8,12 +8,12 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::effect::Effect;
-use super::hub::{Hub, Listener};
-use super::interest::Event;
 use super::queue::{Queue, QueueReport};
 use super::table::SubscriberId;
-use super::{Delivery, Error, Kind, Policy};
+use crate::pubsub::hub::{Hub, Listener};
+use crate::pubsub::interest::Event;
+use crate::pubsub::interest::effect::Effect;
+use crate::pubsub::{Delivery, Error, Kind, Policy};
 
 /// Listens to channels and patterns, with a bounded queue of its own. Dropped, it listens to nothing any more.
 pub struct Subscriber {
@@ -23,7 +23,7 @@ pub struct Subscriber {
 }
 
 impl Subscriber {
-    pub(super) const fn new(hub: Arc<Hub>, id: SubscriberId, queue: Arc<Queue>) -> Self {
+    pub(in crate::pubsub) const fn new(hub: Arc<Hub>, id: SubscriberId, queue: Arc<Queue>) -> Self {
         Self { hub, id, queue }
     }
 

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-use super::Reach;
 use super::gather::Gathered;
-use super::hub::{Hub, State};
 use super::tally::Tally;
 use crate::ids::NodeId;
+use crate::pubsub::Reach;
+use crate::pubsub::hub::{Hub, State};
 
 impl State {
     /// Takes in a peer's counts, each with the id of its run.
-    pub(super) fn counted(&mut self, peer: NodeId, counts: &[(u64, u64)]) {
+    pub(crate) fn counted(&mut self, peer: NodeId, counts: &[(u64, u64)]) {
         for run in counts.chunk_by(|one, next| one.0 == next.0) {
             let Some((id, _)) = run.first() else { continue };
             let counts = run.iter().map(|(_, count)| *count);
@@ -55,7 +55,7 @@ impl Drop for Asked {
 
 impl Counts {
     /// Begins to wait for the peers that have something open.
-    pub(super) fn begin(
+    pub(in crate::pubsub) fn begin(
         hub: &Arc<Hub>,
         state: &mut State,
         id: u64,
@@ -72,7 +72,7 @@ impl Counts {
     }
 
     /// How many messages there are.
-    pub(super) const fn len(&self) -> usize {
+    pub(in crate::pubsub) const fn len(&self) -> usize {
         self.len
     }
 
@@ -83,7 +83,7 @@ impl Counts {
     }
 
     /// The same for a run of one message.
-    pub(super) async fn only(self) -> Reach {
+    pub(in crate::pubsub) async fn only(self) -> Reach {
         let known = self.known().await;
         let count = known.as_ref().and_then(|known| known.sum.sums.first().copied());
         Reach { count: count.unwrap_or(0), is_whole: known.is_some_and(|known| known.is_whole) }

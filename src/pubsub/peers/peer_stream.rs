@@ -16,18 +16,17 @@ use tokio::task::JoinHandle;
 use tokio::time::{Instant, timeout};
 
 use super::arrivals::Gap;
-use super::datagram;
-use super::effect::{self, Fault};
-use super::hub::{Hub, State};
-use super::interest::Event;
 use super::outbox::Outbox;
-use super::requests;
 use super::wire::{self, Control, Frame, Hello};
 use crate::ids::{FormationId, GroupId, NodeId};
+use crate::pubsub::hub::{Hub, State};
+use crate::pubsub::interest::Event;
+use crate::pubsub::interest::effect::{self, Fault};
+use crate::pubsub::{datagram, requests};
 use crate::transport::{self, Class, FrameReceiver, FrameSender, Peer, Purpose, Transport};
 
 /// What streams of this room are for. Messages belong to no group and no formation.
-pub(super) const PURPOSE: Purpose =
+pub(crate) const PURPOSE: Purpose =
     Purpose { class: Class::Publish, group: GroupId(0), formation: FormationId::NONE };
 
 /// How long a lane that only the peer itself has asked for is dialled in vain.
@@ -37,65 +36,65 @@ const FINISH_MAX: Duration = Duration::from_secs(1);
 
 /// How this node reaches its peers.
 #[derive(Debug)]
-pub(super) struct Links {
-    pub(super) transport: Transport,
-    pub(super) node: NodeId,
-    pub(super) generation: u64,
+pub(crate) struct Links {
+    pub(crate) transport: Transport,
+    pub(crate) node: NodeId,
+    pub(crate) generation: u64,
 }
 
 /// What the tables know about a lane.
 #[derive(Debug)]
-pub(super) struct PeerLane {
-    pub(super) outbox: Arc<Outbox>,
-    pub(super) address: SocketAddr,
+pub(crate) struct PeerLane {
+    pub(crate) outbox: Arc<Outbox>,
+    pub(crate) address: SocketAddr,
     /// Whether a stream is open.
-    pub(super) is_up: bool,
+    pub(crate) is_up: bool,
     /// Whether the peer has let a count time out, and answered nothing since.
-    pub(super) is_silent: bool,
+    pub(crate) is_silent: bool,
     /// Whether the process behind the stream has ended, though the link does not show it yet.
     is_dead: bool,
     /// Whether the node knows the peer as a member, and not only the peer says so.
     is_confirmed: bool,
     /// How many streams were opened.
-    pub(super) streams: u64,
+    pub(crate) streams: u64,
     /// How many messages were not sent because nobody at the peer listens.
-    pub(super) withheld: u64,
+    pub(crate) withheld: u64,
     /// Which stream is open, or was the last one.
-    pub(super) attempt: u64,
-    pub(super) number: u64,
+    pub(crate) attempt: u64,
+    pub(crate) number: u64,
     /// The position of the last [`Control::Behind`].
     behind: u64,
     /// The unreliable messages to the peer, and those that came from it.
-    pub(super) datagrams: Arc<datagram::Sent>,
-    pub(super) track: datagram::Track,
+    pub(crate) datagrams: Arc<datagram::Sent>,
+    pub(crate) track: datagram::Track,
     task: Option<JoinHandle<()>>,
 }
 
 impl PeerLane {
     /// Keeps what is sent from now on behind the messages of the log up to `position`.
-    pub(super) fn stay_behind(&mut self, position: u64) {
+    pub(crate) fn stay_behind(&mut self, position: u64) {
         if self.behind != position && self.outbox.push_control(&Control::Behind { position }) {
             self.behind = position;
         }
     }
 
-    pub(super) fn finish(&self) {
+    pub(crate) fn finish(&self) {
         self.outbox.finish();
     }
 
     /// Tells whether an answer is worth waiting for.
-    pub(super) const fn is_answering(&self) -> bool {
+    pub(crate) const fn is_answering(&self) -> bool {
         self.is_up && !self.is_silent && !self.is_dead
     }
 
-    pub(super) const fn take_task(&mut self) -> Option<JoinHandle<()>> {
+    pub(crate) const fn take_task(&mut self) -> Option<JoinHandle<()>> {
         self.task.take()
     }
 }
 
 impl Hub {
     /// Begins a lane to a peer, or brings its address up to date; none when this node is alone or has stopped.
-    pub(super) fn link(
+    pub(crate) fn link(
         self: &Arc<Self>,
         peer: NodeId,
         address: SocketAddr,
@@ -105,7 +104,7 @@ impl Hub {
     }
 
     /// As [`Hub::link`], with the lock held.
-    pub(super) fn link_in(
+    pub(crate) fn link_in(
         self: &Arc<Self>,
         state: &mut State,
         peer: NodeId,
@@ -148,7 +147,7 @@ impl Hub {
     }
 
     /// Ends the lane to a peer.
-    pub(super) fn unlink(&self, peer: NodeId) {
+    pub(crate) fn unlink(&self, peer: NodeId) {
         self.state().unlink(peer);
     }
 }
@@ -169,7 +168,7 @@ impl State {
     }
 
     /// The process of a peer has ended; its link may take a while to show it.
-    pub(super) fn died(&mut self, peer: NodeId) {
+    pub(crate) fn died(&mut self, peer: NodeId) {
         if let Some(lane) = self.lanes.get_mut(&peer) {
             lane.is_dead = true;
         }
@@ -178,7 +177,7 @@ impl State {
     }
 
     /// Peers have not answered in time. They are not waited for again until they answer something.
-    pub(super) fn silent(&mut self, peers: &BTreeSet<NodeId>) {
+    pub(crate) fn silent(&mut self, peers: &BTreeSet<NodeId>) {
         for peer in peers {
             if let Some(lane) = self.lanes.get_mut(peer) {
                 lane.is_silent = true;
