@@ -39,7 +39,7 @@ impl Consensus {
     /// across. If a key was hidden that an entry under way may still keep, [`Consensus::pass`] and look again.
     #[must_use]
     pub fn look(&self, at: Timestamp, requests: &[Request], seen: &mut Seen) -> Vec<Answer> {
-        self.shared.state.read(at, requests, seen)
+        self.shared.replica.state.read(at, requests, seen)
     }
 
     /// Puts answers together that may have many elements, and lets other tasks run meanwhile.
@@ -63,25 +63,25 @@ impl Consensus {
     /// Tells whether one of these keys is there though its time has passed at `at`.
     #[must_use]
     pub fn has_overdue(&self, at: Timestamp, database: u8, keys: &[Bytes]) -> bool {
-        self.shared.state.with(|keyspace| keyspace.has_overdue(at, database, keys))
+        self.shared.replica.state.with(|keyspace| keyspace.has_overdue(at, database, keys))
     }
 
     /// Begins to wait until streams of a database have new entries in this node's state.
     pub fn wait_for_streams(&self, database: u8, keys: impl Iterator<Item = Bytes>) -> StreamWait {
-        self.shared.state.readers.wait(database, keys)
+        self.shared.replica.state.readers.wait(database, keys)
     }
 
     /// Puts the last ID of each stream in the place of `$` in a read.
     pub fn fix_last_ids(&self, operation: &mut Operation) {
-        self.shared.state.with(|keyspace| keyspace.fix_last_ids(operation));
+        self.shared.replica.state.with(|keyspace| keyspace.fix_last_ids(operation));
     }
 
     /// Unix time by the wall clock of this machine or, where that is far from what most voters have, by theirs. Absolute deadlines
     /// follow it.
     pub async fn unix_time(&self) -> Timestamp {
         // A client that asks a leader sees a clock that was just set, and so do the deadlines that it makes of the reply.
-        self.shared.settle_unix_time().await;
-        self.shared.state.time.unix()
+        self.shared.requests.settle_unix_time().await;
+        self.shared.replica.state.time.unix()
     }
 }
 
@@ -89,7 +89,7 @@ impl Consensus {
 impl Consensus {
     /// How many clients of the cluster wait, and how many have not confirmed what they took.
     pub(crate) fn wait_counts(&self) -> (usize, usize) {
-        self.shared.state.with(|keyspace| (keyspace.waiting(), keyspace.unconfirmed()))
+        self.shared.replica.state.with(|keyspace| (keyspace.waiting(), keyspace.unconfirmed()))
     }
 }
 

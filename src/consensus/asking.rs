@@ -39,13 +39,13 @@ impl Consensus {
         requests: Vec<Request>,
         deadline: Instant,
     ) -> Result<Vec<Reply>, Error> {
-        submit::submit(&self.shared, &self.submissions, requests, deadline).await
+        submit::submit(&self.shared.requests, &self.submissions, requests, deadline).await
     }
 
     /// When a request that comes now is given up: after `consensus.request_timeout`.
     #[must_use]
     pub fn deadline(&self) -> Instant {
-        Instant::now() + self.shared.config.request_timeout
+        Instant::now() + self.shared.replica.config.request_timeout
     }
 
     /// Submits a blocking command. What it takes off a list is held until its [`Consensus::receipt`] is confirmed.
@@ -62,12 +62,12 @@ impl Consensus {
         {
             operation.command = Command::List(ListCommand::Claim(command.clone()));
         }
-        submit::claim(&self.shared, &self.submissions, operation).await
+        submit::claim(&self.shared.requests, &self.submissions, operation).await
     }
 
     /// Gives the receipt for a wait, once [`Consensus::claim`] has replied that it is one.
     pub fn receipt(&self, wait: WaitId) -> Receipt {
-        self.shared.state.pending.receipts.receipt(wait)
+        self.shared.replica.state.pending.receipts.receipt(wait)
     }
 
     /// Waits for what a wait gets, once `submit` or `claim` has replied that it is one. Each wait can be asked for once.
@@ -75,7 +75,7 @@ impl Consensus {
     /// # Errors
     /// [`Error::SessionLost`] when it must be submitted again, [`Error::Unknown`] when it may have been served.
     pub async fn served(&self, wait: WaitId) -> Result<Reply, Error> {
-        let arrival = self.shared.state.pending.take_arrival(wait).ok_or(Error::Unknown)?;
+        let arrival = self.shared.replica.state.pending.take_arrival(wait).ok_or(Error::Unknown)?;
         let mut replies = arrival.await.map_err(|_| Error::Unknown)??;
         replies.pop().ok_or(Error::Unknown)
     }
@@ -100,7 +100,7 @@ impl Consensus {
     /// # Cancel safety
     /// Safe.
     pub async fn confirm_read_by(&self, deadline: Instant) -> Result<Timestamp, Error> {
-        if let Some(at) = self.shared.confirm_by_lease().await {
+        if let Some(at) = self.shared.requests.confirm_by_lease().await {
             return Ok(at);
         }
         let (done, confirmed) = oneshot::channel();

@@ -191,7 +191,7 @@ impl Consensus {
     pub async fn backup(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.confirm_read().await?;
         let snapshot = self.with_state(Keyspace::snapshot).without_bridge();
-        Ok(encode(self.shared.state.snapshot_meta(), snapshot))
+        Ok(encode(self.shared.replica.state.snapshot_meta(), snapshot))
     }
 
     /// The same as an RDB file, which Redis loads. What is bound to a process is not in it.
@@ -203,7 +203,7 @@ impl Consensus {
     /// Safe.
     pub async fn backup_for_redis(&self) -> Result<mpsc::Receiver<Bytes>, Error> {
         self.confirm_read().await?;
-        let mut keyspace = self.shared.state.with(Keyspace::fork);
+        let mut keyspace = self.shared.replica.state.with(Keyspace::fork);
         let (outbox, pieces) = mpsc::channel(CHUNKS_AHEAD);
         let _writing = tokio::task::spawn_blocking(move || {
             keyspace.end_all_sessions();
@@ -218,7 +218,7 @@ impl Consensus {
     /// Tells whether others have taken over from this node, which leaves.
     #[must_use]
     pub fn is_relieved(&self) -> bool {
-        self.shared.is_let_go()
+        self.shared.voters.is_let_go()
     }
 
     /// Gives what this node has when it has stopped, in the same form: each write that was ever acknowledged, if it was the last
@@ -237,7 +237,7 @@ impl Consensus {
     /// Encodes the state of this node as it is, in the same form. `meanwhile` is called with the applied index and the feature
     /// level, while no entry can be applied.
     pub(crate) fn pieces(&self, meanwhile: impl FnOnce(u64, Level)) -> mpsc::Receiver<Bytes> {
-        let state = &self.shared.state;
+        let state = &self.shared.replica.state;
         let snapshot = state.with(|keyspace| {
             meanwhile(state.applied_index(), keyspace.level());
             keyspace.snapshot()
@@ -248,35 +248,42 @@ impl Consensus {
 
     /// Looks at the state as this node has applied it.
     pub(crate) fn with_state<R>(&self, look: impl FnOnce(&Keyspace) -> R) -> R {
-        self.shared.state.with(look)
+        self.shared.replica.state.with(look)
     }
 
     /// Has `recorder` told of each change of the state from now on. The first one stays.
     pub(crate) fn record_by(&self, recorder: Arc<dyn Recorder>) {
-        self.shared.state.recorder.get_or_init(|| recorder);
+        self.shared.replica.state.recorder.get_or_init(|| recorder);
     }
 
     /// The formation whose entries this node applies.
     pub(crate) fn formations(&self) -> watch::Receiver<FormationId> {
-        self.shared.links.formations()
+        self.shared.replica.links.formations()
     }
 
     /// How far the state of this node reaches, without what is only in its log.
     pub(crate) fn reach(&self) -> Reach {
-        let (epoch, applied) =
-            (self.shared.links.formation().epoch, self.shared.state.applied_index());
-        Reach { epoch, applied, limits: self.shared.state.limits(), unapplied: BTreeMap::new() }
+        let (epoch, applied) = (
+            self.shared.replica.links.formation().epoch,
+            self.shared.replica.state.applied_index(),
+        );
+        Reach {
+            epoch,
+            applied,
+            limits: self.shared.replica.state.limits(),
+            unapplied: BTreeMap::new(),
+        }
     }
 
     /// The lock of this node, for tests that kill it within their own process.
     #[cfg(test)]
     pub(crate) fn host(&self) -> crate::host::Host {
-        self.shared.links.host.clone()
+        self.shared.replica.links.host.clone()
     }
 
     /// Tells whether this node votes, by what it has applied.
     pub(crate) fn votes(&self) -> bool {
-        self.shared.state.votes(self.shared.node)
+        self.shared.replica.state.votes(self.shared.replica.node)
     }
 
     /// Forms a cluster of this node alone that begins with the state of a backup.
@@ -285,7 +292,7 @@ impl Consensus {
     /// [`Error::Fatal`] when this node has a state of its own, or the engine refuses.
     pub async fn form_from(&self, backup: Backup) -> Result<(), Error> {
         let shared = &self.shared;
-        if shared.is_formed() {
+        if shared.replica.is_formed() {
             let what = "a backup is restored into a new cluster only, and this node's data folder holds one";
             return Err(Error::Fatal(what.to_owned()));
         }

@@ -16,11 +16,11 @@ impl Consensus {
         &self,
         look: impl FnOnce(&Claims, &BTreeMap<SessionId, Session>) -> R,
     ) -> R {
-        self.shared.state.with(|keyspace| look(keyspace.claims(), keyspace.sessions()))
+        self.shared.replica.state.with(|keyspace| look(keyspace.claims(), keyspace.sessions()))
     }
 
     /// Changes when a name becomes vacant.
     pub(crate) fn vacancies(&self) -> watch::Receiver<Vacancies> {
-        self.shared.state.vacancies.subscribe()
+        self.shared.replica.state.vacancies.subscribe()
     }
 }

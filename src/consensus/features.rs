@@ -14,23 +14,23 @@ impl Consensus {
     /// The feature level of this node's state.
     #[must_use]
     pub fn level(&self) -> Level {
-        self.shared.state.level()
+        self.shared.replica.state.level()
     }
 
     /// The shared settings that this node follows.
     #[must_use]
     pub fn settings(&self) -> Settings {
-        self.shared.settings()
+        self.shared.replica.settings()
     }
 
     /// Why the level does not rise now, if this node leads.
     pub(crate) fn level_outlook(&self) -> Option<String> {
-        self.shared.features.outlook()
+        self.shared.requests.features.outlook()
     }
 
     /// Why this node cannot apply the log, if it cannot.
     pub(crate) fn stuck(&self) -> Option<String> {
-        self.shared.stuck()
+        self.shared.replica.stuck()
     }
 }
 

@@ -18,13 +18,13 @@ use crate::transport::{Class, Peer, Purpose, Transport};
 impl Consensus {
     /// Notes what the nodes tell about themselves, this one too.
     pub(crate) fn set_traits(&self, told: BTreeMap<NodeId, Traits>) {
-        let members = self.shared.members();
-        self.shared.links.peers.learn(told, |node| members.contains_key(&node));
+        let members = self.shared.requests.members();
+        self.shared.replica.links.peers.learn(told, |node| members.contains_key(&node));
     }
 
     /// The round trip within which this node reaches half of the nodes with a session.
     pub(crate) fn distance(&self) -> Duration {
-        let (sessions, peers) = (self.sessions(), &self.shared.links.peers);
+        let (sessions, peers) = (self.sessions(), &self.shared.replica.links.peers);
         let mut all: Vec<_> =
             sessions.borrow().values().map(|it| peers.distance(it.node)).collect();
         all.sort_unstable();
@@ -43,23 +43,24 @@ impl Consensus {
 
     /// Tells whether this node has left a formation and has no state of another yet.
     pub(crate) fn is_between_clusters(&self) -> bool {
-        self.shared.state.awaited_snapshot().is_some()
+        self.shared.replica.state.awaited_snapshot().is_some()
     }
 
     /// Tells whether a node has a session of which no lock on this machine tells.
     pub(crate) fn has_other_machines(&self) -> bool {
-        let is_elsewhere = |node| self.shared.links.host.evidence(node) == Evidence::Unknown;
+        let is_elsewhere =
+            |node| self.shared.replica.links.host.evidence(node) == Evidence::Unknown;
         self.sessions().borrow().values().any(|peer| is_elsewhere(peer.node))
     }
 
     /// Tells whether this node has a leader that a quorum follows.
     pub(crate) fn is_led(&self) -> bool {
-        self.shared.is_member() && self.shared.is_led()
+        self.shared.replica.is_member() && self.shared.observers.is_led()
     }
 
     /// The index of the last entry that this node has applied.
     pub(crate) fn applied(&self) -> u64 {
-        self.shared.state.applied_index()
+        self.shared.replica.state.applied_index()
     }
 
     /// Takes the state that this node has brought from a cluster that has yielded.

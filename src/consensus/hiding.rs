@@ -9,15 +9,15 @@ impl Consensus {
     /// Replaces the session, and restores only what clients have bound. Tells whether this call began that.
     pub(crate) fn hide_bound(&self) -> bool {
         let Some(session) = self.session() else { return false };
-        let holds = self.shared.state.with(|keyspace| {
+        let holds = self.shared.replica.state.with(|keyspace| {
             keyspace.bound_counts().contains_key(&session)
                 || keyspace.claims().of(session).next().is_some()
         });
-        holds && self.shared.state.pending.hide_bound()
+        holds && self.shared.replica.state.pending.hide_bound()
     }
 
     /// Restores what was hidden, before any later write. Tells whether anything was.
     pub(crate) fn show_bound(&self) -> bool {
-        self.shared.state.pending.show_bound()
+        self.shared.replica.state.pending.show_bound()
     }
 }

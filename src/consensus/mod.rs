@@ -150,7 +150,7 @@ pub struct Consensus {
 
 impl std::fmt::Debug for Consensus {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Consensus").field("node", &self.shared.node).finish_non_exhaustive()
+        f.debug_struct("Consensus").field("node", &self.shared.replica.node).finish_non_exhaustive()
     }
 }
 
@@ -236,8 +236,10 @@ impl Consensus {
         if replica.voters().iter().any(|voter| *voter != node) {
             replica.gate.hold(replica.raft());
         }
+        let replica = Arc::new(replica);
         let requests = Requests {
-            below: Arc::new(Observers::new(Arc::new(replica))),
+            observers: Arc::new(Observers::new(Arc::clone(&replica))),
+            replica,
             session_clocks: SessionClocks::default(),
             clients,
             read_indexes,
@@ -263,7 +265,7 @@ impl Consensus {
 
     /// Notes where nodes are reached, by their own words; for those that came back under another address.
     pub fn set_addresses(&self, addresses: BTreeMap<NodeId, SocketAddr>) {
-        self.shared.links.set_addresses(addresses);
+        self.shared.replica.links.set_addresses(addresses);
     }
 
     /// Forms a cluster of this node alone, unless it is back in one.
@@ -278,11 +280,11 @@ impl Consensus {
     /// nodes that `expect` names wait for it. To be called every few hundred milliseconds; a member only
     /// looks whether there is another cluster that it has to go to.
     pub async fn step_towards_cluster(&self, others: &[Candidate], expect: Option<Expect>) {
-        let own = self.shared.links.formation();
+        let own = self.shared.replica.links.formation();
         let arriving = others.iter().filter(|other| other.formation.is_none_or(|its| its == own));
-        let is_wanted = self.level() < self.shared.own.supported;
+        let is_wanted = self.level() < self.shared.replica.own.supported;
         let arriving = arriving.filter(|_| is_wanted).map(|it| (it.node, it.placement.clone()));
-        self.shared.features.set_arriving(arriving.collect());
+        self.shared.requests.features.set_arriving(arriving.collect());
         others.clone_into(&mut self.shared.living.lock());
         split::meet(&self.shared, others).await;
         formation::step(&self.shared, others, expect).await;
@@ -291,36 +293,36 @@ impl Consensus {
     /// The cluster's time as far as this node knows it, for reads that need no confirmation.
     #[must_use]
     pub fn now(&self) -> Timestamp {
-        self.shared.state.time.now()
+        self.shared.replica.state.time.now()
     }
 
     /// The revision of this node's state; see [`crate::command::Watched`].
     #[must_use]
     pub fn revision(&self) -> u64 {
-        self.shared.state.with(crate::keyspace::Keyspace::revision)
+        self.shared.replica.state.with(crate::keyspace::Keyspace::revision)
     }
 
     /// Says what scripts may use while this node leads.
     pub fn set_script_settings(&self, settings: ScriptSettings) {
-        self.shared.order.set(settings);
+        self.shared.requests.order.set(settings);
     }
 
     /// Ends the Lua script that runs at the leader; tells whether one does.
     pub async fn kill_script(&self) -> bool {
-        self.shared.kill_script().await
+        self.shared.requests.kill_script().await
     }
 
     /// How far this node's state has come.
     #[must_use]
     pub fn progress(&self) -> Progress {
-        let State { pending, .. } = &*self.shared.state;
-        Progress::new(self.shared.state.applied(), pending.written.clone())
+        let State { pending, .. } = &*self.shared.replica.state;
+        Progress::new(self.shared.replica.state.applied(), pending.written.clone())
     }
 
     /// The live sessions, as this node has applied them.
     #[must_use]
     pub fn sessions(&self) -> watch::Receiver<SessionPeers> {
-        self.shared.state.sessions()
+        self.shared.replica.state.sessions()
     }
 
     /// The nodes whose processes ran on this host and have died, while their sessions are open still.
@@ -332,13 +334,13 @@ impl Consensus {
     /// This node's session, once it is open.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
-        self.shared.state.pending.session()
+        self.shared.replica.state.pending.session()
     }
 
     /// The clients of this node.
     #[must_use]
     pub fn clients(&self) -> &Clients {
-        &self.shared.clients
+        &self.shared.requests.clients
     }
 
     /// Where what the node must know comes out; taken a second time, nothing does.
@@ -350,13 +352,13 @@ impl Consensus {
     /// The keyspace notifications of the entries that this node applies.
     #[must_use]
     pub fn notifications(&self) -> &Arc<Notifications> {
-        &self.shared.state.notifications
+        &self.shared.replica.state.notifications
     }
 
     /// The formation that this node is in, if it is in one.
     #[must_use]
     pub fn formation(&self) -> Option<FormationId> {
-        self.shared.is_member().then(|| self.shared.links.formation())
+        self.shared.replica.is_member().then(|| self.shared.replica.links.formation())
     }
 
     /// Gives the lead and the vote of this node to others, while it goes on to work: requests, reads and waits are served
@@ -365,19 +367,19 @@ impl Consensus {
     /// # Cancel safety
     /// Safe; what was begun goes on.
     pub async fn hand_over(&self) {
-        leave::hand_over(&self.shared.below).await;
+        leave::hand_over(&self.shared.voters).await;
     }
 
     /// Waits until the other processes of this host that take part have ended and neither vote nor have a session, and this node has a
     /// leader: a node that is to be the last one has all that they answered then. Comes back after `most` at the latest.
     pub async fn outlast(&self, most: Duration) {
-        leave::outlast(&self.shared, most).await;
+        leave::outlast(&self.shared.voters, most).await;
     }
 
     /// Leaves the group: hands over if that was not done before, and ends the session. Comes back within about 2.5 s, whether
     /// or not anybody has answered.
     pub async fn leave(&self) {
-        leave::leave(&self.shared.below).await;
+        leave::leave(&self.shared.voters).await;
     }
 
     /// Forms the cluster anew of this node alone, under the next epoch, with what this node has. For an operator who knows that
@@ -397,13 +399,14 @@ impl Consensus {
     /// Stops the engine. Callers that wait are told so.
     pub async fn stop(&self) {
         self.tasks.lock().abort_all();
-        self.shared.state.notifications.close();
-        if let Err(error) = self.shared.raft().shutdown().await {
+        self.shared.replica.state.notifications.close();
+        if let Err(error) = self.shared.replica.raft().shutdown().await {
             tracing::warn!(%error, "consensus did not stop cleanly");
         }
         // A node that was just given a vote may not know of it yet: without the leader's word, the others must be able to tell that
         // it is dead, else they would wait for it for ever.
-        let is_alone = self.shared.voters().iter().all(|voter| *voter == self.shared.node);
-        self.shared.links.host.release(is_alone || self.shared.is_let_go());
+        let is_alone =
+            self.shared.replica.voters().iter().all(|voter| *voter == self.shared.replica.node);
+        self.shared.replica.links.host.release(is_alone || self.shared.voters.is_let_go());
     }
 }

@@ -41,7 +41,7 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
         }
         return;
     }
-    if !shared.links.is_formation(formation) {
+    if !shared.replica.links.is_formation(formation) {
         tracing::debug!(peer = %inbound.remote.address, %formation, "stream of another formation");
         return;
     }
@@ -51,19 +51,19 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
             Class::Append | Class::Snapshot if !takes_raft(&shared) => Ok(()),
             Class::Append => serve_append(&shared, inbound).await,
             Class::Snapshot => serve_snapshot(&shared, inbound).await,
-            Class::Forward => propose::serve(&shared, inbound).await,
-            Class::Follow => relay::serve(&shared, inbound).await,
+            Class::Forward => propose::serve(&shared.requests, inbound).await,
+            Class::Follow => relay::serve(&shared.observers, inbound).await,
             Class::Gossip | Class::Control | Class::Publish | Class::Tunnel => Ok(()),
         }
     };
     // What a stream carries belongs to the formation that it was opened in.
     let served = tokio::select! {
         served = served => served,
-        () = shared.links.left(formation) => Ok(()),
+        () = shared.replica.links.left(formation) => Ok(()),
     };
     if let Err(error) = served {
         if class == Class::Snapshot {
-            shared.note_failure(&error);
+            shared.replica.note_failure(&error);
         }
         tracing::debug!(%class, %error, "a peer's stream ended");
     }
@@ -72,7 +72,8 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
 /// Tells whether this node answers a leader or a candidate. One that must not vote never catches up as a learner, so no leader gives it
 /// a vote.
 fn takes_raft(shared: &Survival) -> bool {
-    shared.state.awaited_snapshot().is_none() && (shared.own.conduct.may_vote || shared.votes())
+    shared.replica.state.awaited_snapshot().is_none()
+        && (shared.replica.own.conduct.may_vote || shared.replica.votes())
 }
 
 async fn answer_bytes(
@@ -87,19 +88,22 @@ async fn answer_bytes(
 async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> Answer {
     match call {
         Call::Promise { initiator, formation } => {
-            shared.first_promise.promise(shared, initiator, formation)
+            shared.first_promise.promise(&shared.replica, initiator, formation)
         }
         Call::Found { initiator, formation, settings } => {
-            shared.first_promise.promise_with(shared, initiator, formation, *settings)
+            shared.first_promise.promise_with(&shared.replica, initiator, formation, *settings)
         }
-        Call::Describe { support } => shared.describe(support),
+        Call::Describe { support } => shared.requests.describe(support),
         Call::Probe { about, call_back } => shared.report(&about, call_back).await,
-        Call::Withdraw { formation } => shared.first_promise.withdraw(shared, formation),
+        Call::Withdraw { formation } => shared.first_promise.withdraw(&shared.replica, formation),
         Call::Reformed { formation, node, placement } => {
             reform::reformed(shared, formation, node, placement)
         }
-        _ if !shared.links.is_formation(formation) => Answer::Refused {
-            reason: format!("another formation: {formation}, here {}", shared.links.formation()),
+        _ if !shared.replica.links.is_formation(formation) => Answer::Refused {
+            reason: format!(
+                "another formation: {formation}, here {}",
+                shared.replica.links.formation()
+            ),
         },
         Call::Vote(_) | Call::PreVote(_) | Call::Append(_) | Call::TransferLeader(_) => {
             answer_raft(shared, call).await
@@ -112,28 +116,32 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
             done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
         }
         Call::Quorum { vote, is_lost } => {
-            shared.contact.hear_of_quorum(vote, is_lost);
+            shared.observers.contact.hear_of_quorum(vote, is_lost);
             Answer::Done
         }
         Call::Survey => survey::survey(shared, None).await,
         Call::Yield { to, next } => survey::survey(shared, Some((to, next))).await,
         Call::ReadIndex { node, vote } | Call::Lease { node, vote } => {
-            read_index::answer(shared, node, vote).await
+            read_index::answer(&shared.requests, node, vote).await
         }
-        Call::Raise { level } => review::raise(shared, level).await,
-        Call::GivenVote => shared.tell_vote().await,
-        Call::Clock => Answer::Clock { unix: shared.clock.now() },
-        Call::Ready { node, index } => showing::answer(shared, node, index).await,
-        Call::Outrun { node, vote } => shared.outrun(node, vote).await,
-        Call::KillScript => shared.order.kill_script(),
-        Call::Renew { session } => shared.renew_session(session),
-        Call::Open { nonce, node, placement } => shared.open_session(nonce, node, placement).await,
-        Call::Leave { node, session, is_end } => leave::let_go(shared, node, session, is_end).await,
+        Call::Raise { level } => review::raise(&shared.requests, level).await,
+        Call::GivenVote => shared.requests.tell_vote().await,
+        Call::Clock => Answer::Clock { unix: shared.replica.clock.now() },
+        Call::Ready { node, index } => showing::answer(&shared.requests, node, index).await,
+        Call::Outrun { node, vote } => shared.observers.outrun(node, vote).await,
+        Call::KillScript => shared.requests.order.kill_script(),
+        Call::Renew { session } => shared.requests.renew_session(session),
+        Call::Open { nonce, node, placement } => {
+            shared.requests.open_session(nonce, node, placement).await
+        }
+        Call::Leave { node, session, is_end } => {
+            leave::let_go(&shared.voters, node, session, is_end).await
+        }
     }
 }
 
 async fn answer_raft(shared: &Survival, call: Call) -> Answer {
-    if shared.yield_promise.is_bound() {
+    if shared.replica.yield_promise.is_bound() {
         return Answer::Refused { reason: "promised to follow another formation".to_owned() };
     }
     if !takes_raft(shared) {
@@ -141,33 +149,33 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
     }
     let refused = |error: &dyn std::error::Error| Answer::Refused { reason: error.to_string() };
     match call {
-        Call::Vote(_) | Call::PreVote(_) if !shared.gate.is_open() => {
+        Call::Vote(_) | Call::PreVote(_) if !shared.replica.gate.is_open() => {
             Answer::Refused { reason: "back for too short a time to vote".to_owned() }
         }
         Call::Vote(mut request) => {
             // A leader can have called for an election in the next term only.
-            let own = shared.log.vote().map_or(0, |vote| vote.leader_id.term);
+            let own = shared.replica.log.vote().map_or(0, |vote| vote.leader_id.term);
             request.leadership_transfer &= request.vote.leader_id.term > own;
-            match shared.raft().vote(request).await {
+            match shared.replica.raft().vote(request).await {
                 Ok(response) => Answer::Vote(response),
                 Err(error) => refused(&error),
             }
         }
-        Call::PreVote(request) => match shared.raft().pre_vote(request).await {
+        Call::PreVote(request) => match shared.replica.raft().pre_vote(request).await {
             Ok(response) => Answer::Vote(response),
             Err(error) => refused(&error),
         },
-        Call::Append(request) => match shared.raft().append_entries(request).await {
+        Call::Append(request) => match shared.replica.raft().append_entries(request).await {
             Ok(response) => {
                 if response.is_success() {
-                    shared.contact.hear(|| shared.log.vote());
+                    shared.observers.contact.hear(|| shared.replica.log.vote());
                 }
                 Answer::Append(response)
             }
             Err(error) => refused(&error),
         },
         Call::TransferLeader(request) => {
-            match shared.raft().handle_transfer_leader(request).await {
+            match shared.replica.raft().handle_transfer_leader(request).await {
                 Ok(response) => Answer::TransferLeader(response),
                 Err(error) => refused(&error),
             }
@@ -208,23 +216,24 @@ async fn serve_append(
     let reading = (Arc::clone(shared), receiver, commit);
     let requests = futures_util::stream::unfold(reading, |(shared, mut receiver, commit)| async {
         let mut next =
-            async || receiver.receive().await.map_err(|e| shared.note_failure(&e)).ok()?;
+            async || receiver.receive().await.map_err(|e| shared.replica.note_failure(&e)).ok()?;
         let mut frame = next().await?;
         let is_delegated = frame == COMMIT_NEXT;
         if is_delegated {
             frame = next().await?;
         }
         let request = codec::decode::<AppendEntriesRequest<Types>>(&frame);
-        let request = request.map_err(|error| shared.cannot_read("log entries", &error)).ok()?;
-        shared.check_entries(&request).ok()?;
+        let request =
+            request.map_err(|error| shared.replica.cannot_read("log entries", &error)).ok()?;
+        shared.replica.check_entries(&request).ok()?;
         commit.send(is_delegated.then_some(request.vote)).await.ok()?;
         Some((request, (shared, receiver, commit)))
     });
-    let raft = shared.raft();
+    let raft = shared.replica.raft();
     let mut results = Box::pin(raft.stream_append(Box::pin(requests)));
     while let Some(Ok(result)) = results.next().await {
         if result.is_ok() {
-            shared.contact.hear(|| shared.log.vote());
+            shared.observers.contact.hear(|| shared.replica.log.vote());
         }
         sender.send(codec::encode(&result)).await?;
         // Only behind the answer: the engine believes what a request says is committed even if it refuses the request.
@@ -247,12 +256,13 @@ async fn serve_snapshot(
     let Some(first) = receiver.receive().await? else {
         return Ok(());
     };
-    let header = codec::decode(&first).map_err(|error| shared.cannot_read("a snapshot", &error));
+    let header =
+        codec::decode(&first).map_err(|error| shared.replica.cannot_read("a snapshot", &error));
     let Ok(SnapshotHeader { vote, meta }) = header else {
         return Ok(());
     };
     let mut begun = None;
-    let mut intake = Intake::new(shared, &mut begun);
+    let mut intake = Intake::new(&shared.replica, &mut begun);
     let mut taken = intake.begin(vote, meta, 0);
     while taken.is_ok()
         && let Some(chunk) = receiver.receive().await?

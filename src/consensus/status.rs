@@ -76,7 +76,7 @@ impl Consensus {
     /// The leader that this node knows of.
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
-        self.shared.leader().map(|(leader, _)| leader)
+        self.shared.observers.leader().map(|(leader, _)| leader)
     }
 
     /// Tells whether there was a sign within the session timeout of a leader that a majority follows: that it has renewed this
@@ -84,103 +84,108 @@ impl Consensus {
     #[must_use]
     pub fn is_in_contact(&self) -> bool {
         let shared = &self.shared;
-        let timeout = shared.timing().session_timeout;
-        if shared.is_leader() {
-            let metrics = shared.raft().metrics();
+        let timeout = shared.replica.timing().session_timeout;
+        if shared.replica.is_leader() {
+            let metrics = shared.replica.raft().metrics();
             let metrics = metrics.borrow_watched();
-            let is_alone = metrics.membership_config.voter_ids().all(|id| id == shared.node);
+            let is_alone =
+                metrics.membership_config.voter_ids().all(|id| id == shared.replica.node);
             let acked = metrics.last_quorum_acked;
             return is_alone || acked.is_some_and(|at| at.into_inner().elapsed() <= timeout);
         }
-        shared.renewed.lock().elapsed() <= timeout
+        shared.requests.renewed.lock().elapsed() <= timeout
     }
 
     /// How many keys each database has, as far as this node has applied the log.
     #[must_use]
     pub fn sizes(&self) -> Vec<Size> {
-        self.shared.state.with(Keyspace::sizes)
+        self.shared.replica.state.with(Keyspace::sizes)
     }
 
     /// The size of the state and its limit, as far as this node has applied the log.
     #[must_use]
     pub fn usage(&self) -> Usage {
-        self.shared.state.with(Keyspace::usage)
+        self.shared.replica.state.with(Keyspace::usage)
     }
 
     /// The largest state that the smallest member can hold.
     pub(crate) fn state_capacity(&self) -> u64 {
-        self.shared.state.with(Keyspace::shared).map_or(u64::MAX, |it| it.capacity.state_max)
+        self.shared
+            .replica
+            .state
+            .with(Keyspace::shared)
+            .map_or(u64::MAX, |it| it.capacity.state_max)
     }
 
     /// Shares all keys of this moment.
     pub(crate) fn all_keys(&self) -> AllKeys {
-        self.shared.state.with(Keyspace::all_keys)
+        self.shared.replica.state.with(Keyspace::all_keys)
     }
 
     /// How many keys of each type there are, as far as this node has applied the log.
     #[must_use]
     pub fn kinds(&self) -> BTreeMap<&'static str, usize> {
-        self.shared.state.with(Keyspace::kinds)
+        self.shared.replica.state.with(Keyspace::kinds)
     }
 
     /// Who owns what of a key: see [`Keyspace::owners`].
     #[must_use]
     pub fn owners(&self, database: u8, key: &[u8]) -> Vec<(Option<Bytes>, Vec<Owner>)> {
-        self.shared.state.with(|keyspace| keyspace.owners(database, key))
+        self.shared.replica.state.with(|keyspace| keyspace.owners(database, key))
     }
 
     /// Tells whether a node has said within the last minute that it leaves.
     #[must_use]
     pub fn has_left(&self, node: NodeId) -> bool {
-        self.shared.memory.lock().leavers.contains_key(&node)
+        self.shared.voters.memory.lock().leavers.contains_key(&node)
     }
 
     /// The latest changes that the manager of voters made on this node, the oldest first.
     #[must_use]
     pub fn decisions(&self) -> Vec<LastDecision> {
-        self.shared.memory.decisions()
+        self.shared.voters.memory.decisions()
     }
 
     /// Takes a report.
     #[must_use]
     pub fn status(&self) -> Status {
         let shared = &self.shared;
-        let metrics = shared.raft().metrics().borrow_watched().clone();
-        let last_log = shared.raft().data_metrics().borrow_watched().last_log;
+        let metrics = shared.replica.raft().metrics().borrow_watched().clone();
+        let last_log = shared.replica.raft().data_metrics().borrow_watched().last_log;
         let membership = &metrics.membership_config;
         let voters: Vec<_> = membership.voter_ids().collect();
         let role = if metrics.state == ServerState::Leader {
             Role::Leader
-        } else if voters.contains(&shared.node) {
+        } else if voters.contains(&shared.replica.node) {
             Role::Follower
         } else {
             Role::Observer
         };
-        let (sessions, waiting, bound) = shared.state.with(|keyspace| {
+        let (sessions, waiting, bound) = shared.replica.state.with(|keyspace| {
             (keyspace.sessions().len(), keyspace.waiting(), keyspace.bound_counts())
         });
         Status {
             role,
             leader: metrics.current_leader,
             term: metrics.current_term,
-            applied: shared.state.applied_index(),
+            applied: shared.replica.state.applied_index(),
             last_log: metrics.last_log_index.unwrap_or(0),
             last_log_term: last_log.map_or(0, |id| id.leader_id.term),
-            formation: shared.links.formation(),
+            formation: shared.replica.links.formation(),
             voters,
             members: membership.nodes().map(|(id, node)| (*id, node.clone())).collect(),
-            session: shared.state.pending.session(),
+            session: shared.replica.state.pending.session(),
             sessions,
             waiting,
             bound,
             halted: shared.loss.reason(),
             origin: shared.loss.origin(),
-            log: shared.log.size(),
-            follows: shared.upstream.node(),
-            lag: shared.upstream.lag(shared.state.applied_index()),
-            chunks: shared.upstream.chunks(),
-            feeds: shared.followers.fed(),
-            decision: shared.memory.decision(),
+            log: shared.replica.log.size(),
+            follows: shared.observers.upstream.node(),
+            lag: shared.observers.upstream.lag(shared.replica.state.applied_index()),
+            chunks: shared.observers.upstream.chunks(),
+            feeds: shared.observers.followers.fed(),
+            decision: shared.voters.memory.decision(),
         }
     }
 }

@@ -57,9 +57,7 @@ pub(super) fn start(
     inboxes: Inboxes,
     ended: &watch::Sender<Option<&'static str>>,
 ) -> JoinSet<()> {
-    let voters = &shared.below;
-    let requests = &voters.below;
-    let observers = &requests.below;
+    let Survival { replica, observers, requests, voters, .. } = &**shared;
     let alarm = |task| Alarm { task, ended: ended.clone() };
     let mut tasks = JoinSet::new();
     let writer = writer::Writer::new(Arc::clone(requests), inboxes.submissions);
@@ -79,7 +77,7 @@ pub(super) fn start(
     tasks.spawn(alarm("follow").over(follow::run(Arc::clone(observers))));
     tasks.spawn(alarm("session").over(sessions::keep_session(Arc::clone(requests))));
     tasks.spawn(alarm("review").over(review::run(Arc::clone(requests))));
-    tasks.spawn(alarm("features").over(features::run(Arc::clone(&observers.below))));
+    tasks.spawn(alarm("features").over(features::run(Arc::clone(replica))));
     tasks.spawn(alarm("retiming").over(retiming::run(Arc::clone(shared))));
     let releases = submit::release_clients(Arc::clone(requests), submissions.clone());
     tasks.spawn(alarm("releases").over(releases));
@@ -93,16 +91,16 @@ pub(super) async fn failed(
     shared: &Survival,
     ended: &watch::Sender<Option<&'static str>>,
 ) -> Error {
-    let mut phases = shared.engines.phase.subscribe();
+    let mut phases = shared.replica.engines.phase.subscribe();
     let mut ended = ended.subscribe();
     let mut phase = phases.borrow_and_update().clone();
-    let mut metrics = shared.raft().server_metrics();
+    let mut metrics = shared.replica.raft().server_metrics();
     loop {
-        let running = shared.running();
+        let running = shared.replica.running();
         let now = phases.borrow_and_update().clone();
         if now != phase {
             phase = now;
-            metrics = shared.raft().server_metrics();
+            metrics = shared.replica.raft().server_metrics();
             continue;
         }
         match (&phase, running) {
@@ -116,7 +114,7 @@ pub(super) async fn failed(
         tokio::select! {
             changed = metrics.changed(), if is_running => {
                 // The reports of an engine that is replaced end.
-                if changed.is_err() && *shared.engines.phase.borrow() == phase {
+                if changed.is_err() && *shared.replica.engines.phase.borrow() == phase {
                     return because(shared, Error::Stopped);
                 }
             }
@@ -133,5 +131,5 @@ pub(super) async fn failed(
 
 /// The disk's failure, if that is behind another one.
 fn because(shared: &Survival, error: Error) -> Error {
-    disk_error(&shared.log, &shared.snapshots).unwrap_or(error)
+    disk_error(&shared.replica.log, &shared.replica.snapshots).unwrap_or(error)
 }

@@ -40,61 +40,65 @@ const LARGE: usize = 64 * 1024;
 impl Observers {
     fn must_follow(&self) -> bool {
         sources::must_follow(&Stand {
-            has_formation: self.links.formation().is_some(),
-            leads: self.is_leader(),
-            votes: self.votes(),
+            has_formation: self.replica.links.formation().is_some(),
+            leads: self.replica.is_leader(),
+            votes: self.replica.votes(),
             heard: self.contact.heard(),
-            election_max: self.timing().election_max,
+            election_max: self.replica.timing().election_max,
         })
     }
 
     /// Has the leader step into a later term than one that a removed node has voted in: that node refuses whatever comes
     /// under an earlier vote, and nobody but its own old group would ever have told the leader.
     pub(crate) async fn outrun(&self, node: NodeId, vote: Vote) -> Answer {
-        let own = self.raft().server_metrics().borrow_watched().vote;
-        if !self.is_leader() || self.is_voter(node) || vote.leader_id <= own.leader_id {
+        let own = self.replica.raft().server_metrics().borrow_watched().vote;
+        if !self.replica.is_leader()
+            || self.replica.is_voter(node)
+            || vote.leader_id <= own.leader_id
+        {
             return Answer::Refused { reason: "not called for".to_owned() };
         }
-        let others = self.voters().into_iter().filter(|id| *id != self.node);
-        let alive = others.filter(|id| self.is_alive(*id, Duration::from_secs(1)));
-        let Some(heir) = alive.min_by_key(|id| self.answered(*id)) else {
+        let others = self.replica.voters().into_iter().filter(|id| *id != self.replica.node);
+        let alive = others.filter(|id| self.replica.is_alive(*id, Duration::from_secs(1)));
+        let Some(heir) = alive.min_by_key(|id| self.replica.answered(*id)) else {
             return Answer::Refused { reason: "no other voter to lead in a later term".to_owned() };
         };
         tracing::warn!(%node, %vote, %heir, "handing over, for a removed node has voted in a later term");
         // A stopped engine is reported where it stops.
-        let _is_running = self.transfer_to(heir).await;
+        let _is_running = self.replica.transfer_to(heir).await;
         Answer::Done
     }
 
     /// Asks the leader that a source tells of to outrun this node's vote, if that is in its way.
     async fn ask_to_outrun(&self, alive: Alive) {
-        let own = self.raft().server_metrics().borrow_watched().vote;
+        let own = self.replica.raft().server_metrics().borrow_watched().vote;
         let is_ahead = !own.committed && own.leader_id > alive.vote.leader_id;
         let leader = alive.vote.leader_id.node_id;
         if !is_ahead || !alive.vote.committed {
             return;
         }
         if let Some(placement) = self.placement_of(leader) {
-            let call = Call::Outrun { node: self.node, vote: own };
-            let peer = self.links.peer(leader, &placement);
-            let answer = self.links.call(&peer, &call, OPEN_MAX).await;
+            let call = Call::Outrun { node: self.replica.node, vote: own };
+            let peer = self.replica.links.peer(leader, &placement);
+            let answer = self.replica.links.call(&peer, &call, OPEN_MAX).await;
             tracing::warn!(vote = %own, ?answer, "this node has voted in a later term than its group");
         }
     }
 
     fn field(&self, lost: Option<NodeId>) -> Field {
-        let sessions = self.state.sessions();
+        let sessions = self.replica.state.sessions();
         let open: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
         let known: Vec<_> = self.upstream.known();
         let leader = self.leader().map(|(id, _)| id);
-        let others = known.into_iter().chain(open.clone()).filter(|id| *id != self.node);
+        let others = known.into_iter().chain(open.clone()).filter(|id| *id != self.replica.node);
         let others: BTreeSet<_> = others.collect();
-        let (voters, peers) = (self.voters(), &self.links.peers);
+        let (voters, peers) = (self.replica.voters(), &self.replica.links.peers);
         let all = || voters.iter().chain(&others).copied();
         let far = all().filter(|id| peers.is_far(*id)).collect();
         let close = all().filter(|id| peers.is_close(*id) && open.contains(id)).collect();
-        let linked = self.links.transport.round_trips().into_iter().map(|(id, ..)| id).collect();
-        Field { me: self.node, leader, voters, others, lost, far, close, linked }
+        let linked =
+            self.replica.links.transport.round_trips().into_iter().map(|(id, ..)| id).collect();
+        Field { me: self.replica.node, leader, voters, others, lost, far, close, linked }
     }
 }
 
@@ -111,12 +115,12 @@ enum End {
 
 /// Follows whenever this node has to. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
-    let mut ticks = shared.ticker(|timing| timing.heartbeat);
+    let mut ticks = shared.replica.ticker(|timing| timing.heartbeat);
     let mut begun = None;
-    let (mut lost, mut formation) = (None, shared.links.formation());
+    let (mut lost, mut formation) = (None, shared.replica.links.formation());
     loop {
         ticks.tick().await;
-        if std::mem::replace(&mut formation, shared.links.formation()) != formation {
+        if std::mem::replace(&mut formation, shared.replica.links.formation()) != formation {
             begun = None;
         }
         if shared.must_follow() {
@@ -131,15 +135,15 @@ async fn round(
     begun: &mut Option<Begin>,
     lost: Option<NodeId>,
 ) -> Option<NodeId> {
-    let formation = shared.links.formation();
+    let formation = shared.replica.links.formation();
     for attempt in sources::attempts(&shared.field(lost)) {
         let Some(placement) = shared.placement_of(attempt.source) else {
             continue;
         };
-        if matches!(shared.links.host.evidence(attempt.source), Evidence::Dead { .. }) {
+        if matches!(shared.replica.links.host.evidence(attempt.source), Evidence::Dead { .. }) {
             continue;
         }
-        let peer = shared.links.peer(attempt.source, &placement);
+        let peer = shared.replica.links.peer(attempt.source, &placement);
         let end = follow(shared, &peer, attempt, begun).await;
         let source = placement.name;
         match end {
@@ -155,7 +159,7 @@ async fn round(
                 return Some(attempt.source);
             }
         }
-        if !shared.must_follow() || shared.links.formation() != formation {
+        if !shared.must_follow() || shared.replica.links.formation() != formation {
             return None;
         }
     }
@@ -170,21 +174,22 @@ async fn follow(
     attempt: Attempt,
     begun: &mut Option<Begin>,
 ) -> End {
-    let purpose = shared.links.purpose(Class::Follow);
-    let opened = timeout(OPEN_MAX, shared.links.transport.open(peer, purpose)).await;
+    let purpose = shared.replica.links.purpose(Class::Follow);
+    let opened = timeout(OPEN_MAX, shared.replica.links.transport.open(peer, purpose)).await;
     let (mut sender, receiver, _) = match opened {
         Ok(Ok(opened)) => opened,
         Ok(Err(error)) => return End::Failed(error.to_string()),
         Err(_) => return End::Failed("it does not answer".to_owned()),
     };
-    let wanted = |index| Begun { last: foreign_id(shared.node, index), chunks: 0 };
+    let wanted = |index| Begun { last: foreign_id(shared.replica.node, index), chunks: 0 };
     let wish = Wish {
-        node: shared.node,
-        applied: shared.state.position().0,
-        begun: begun
-            .as_ref()
-            .and_then(Begin::stand)
-            .or(shared.state.awaited_snapshot().map(wanted)),
+        node: shared.replica.node,
+        applied: shared.replica.state.position().0,
+        begun: begun.as_ref().and_then(Begin::stand).or(shared
+            .replica
+            .state
+            .awaited_snapshot()
+            .map(wanted)),
         urgency: attempt.urgency,
     };
     if let Err(error) = sender.send(codec::encode(&wish)).await {
@@ -195,14 +200,14 @@ async fn follow(
         source: attempt.source,
         receiver,
         arrived: 0,
-        intake: Intake::new(shared, begun),
+        intake: Intake::new(&shared.replica, begun),
         is_fed: false,
     };
     shared.upstream.begin(attempt.source);
     let end = tokio::select! {
         end = stream.run() => end,
         // What it sends belongs to a formation that this node has left.
-        () = shared.links.left(purpose.formation) => End::Over("another formation".to_owned()),
+        () = shared.replica.links.left(purpose.formation) => End::Over("another formation".to_owned()),
     };
     stream.intake.close().await;
     let told = shared.upstream.end();
@@ -229,8 +234,8 @@ struct Stream<'a> {
 
 impl Stream<'_> {
     async fn run(&mut self) -> End {
-        let mut ticks = self.shared.ticker(|timing| timing.heartbeat);
-        let mut applied = self.shared.state.applied();
+        let mut ticks = self.shared.replica.ticker(|timing| timing.heartbeat);
+        let mut applied = self.shared.replica.state.applied();
         let mut heard = Instant::now();
         loop {
             tokio::select! {
@@ -242,7 +247,7 @@ impl Stream<'_> {
                         Ok(Some(frame)) => frame,
                         Ok(None) => return End::Over("it has ended the stream".to_owned()),
                         Err(error) => {
-                            self.shared.note_failure(&error);
+                            self.shared.replica.note_failure(&error);
                             return End::Over(error.to_string());
                         }
                     };
@@ -252,14 +257,14 @@ impl Stream<'_> {
                 }
                 moved = applied.changed() => {
                     let index = *applied.borrow_and_update();
-                    let clock = self.shared.clock.now();
+                    let clock = self.shared.replica.clock.now();
                     self.shared.upstream.reach(clock, index);
                     if moved.is_err() {
                         return End::Over("stopped".to_owned());
                     }
                 }
                 () = ticks.tick() => {
-                    let timing = self.shared.timing();
+                    let timing = self.shared.replica.timing();
                     let silence_max = timing.heartbeat.saturating_mul(SILENT_HEARTBEATS);
                     let stale_after = sources::stale_after(timing.election_max);
                     // A large frame on a slow link is not silence.
@@ -282,8 +287,8 @@ impl Stream<'_> {
 
     async fn take(&mut self, frame: &[u8]) -> Result<(), End> {
         let supply = codec::decode::<Supply>(frame);
-        let supply =
-            supply.map_err(|error| End::Over(self.shared.cannot_read("the log", &error)))?;
+        let supply = supply
+            .map_err(|error| End::Over(self.shared.replica.cannot_read("the log", &error)))?;
         let taken = match supply {
             Supply::Alive(alive) => {
                 self.note(alive);
@@ -292,7 +297,7 @@ impl Stream<'_> {
             // This node has been elected meanwhile: what comes under its own vote it has sent itself, and to an engine that
             // leads it is a broken invariant.
             Supply::Entries(AppendEntriesRequest { vote, .. }) | Supply::Snapshot { vote, .. }
-                if vote.leader_id.node_id == self.shared.node =>
+                if vote.leader_id.node_id == self.shared.replica.node =>
             {
                 Err("this node leads".to_owned())
             }
@@ -320,8 +325,9 @@ impl Stream<'_> {
         if !std::mem::replace(&mut self.is_fed, true) {
             tracing::info!(source = %self.source, committed = alive.committed, "following");
         }
-        let formation = self.shared.links.formation();
-        let (clock, applied) = (self.shared.clock.now(), self.shared.state.applied_index());
+        let formation = self.shared.replica.links.formation();
+        let (clock, applied) =
+            (self.shared.replica.clock.now(), self.shared.replica.state.applied_index());
         self.shared.upstream.tell(formation, alive, clock, applied);
     }
 
@@ -333,17 +339,17 @@ impl Stream<'_> {
             return Some("this node votes");
         }
         let (since, alive) = shared.upstream.stands()?;
-        let patience = sources::stale_after(shared.timing().election_max);
+        let patience = sources::stale_after(shared.replica.timing().election_max);
         // A source that was taken as the last resort is left only after a while.
         if since <= patience {
             return None;
         }
         let leader = shared.leader().map(|(id, _)| id);
-        if sources::should_spare(self.source, leader, shared.voters().len()) {
+        if sources::should_spare(self.source, leader, shared.replica.voters().len()) {
             return Some("it leads, and others vote too");
         }
         if since > CLOSER_AFTER
-            && shared.links.peers.is_far(self.source)
+            && shared.replica.links.peers.is_far(self.source)
             && !sources::closer(&shared.field(None)).is_empty()
         {
             return Some("another source is closer");

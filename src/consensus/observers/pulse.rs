@@ -16,14 +16,15 @@ fn period(timing: &Timing) -> Duration {
 
 /// Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
-    let mut beats = shared.ticker(period);
+    let mut beats = shared.replica.ticker(period);
     loop {
         beats.tick().await;
-        let period = period(&shared.timing());
-        let is_leader = shared.is_leader();
+        let period = period(&shared.replica.timing());
+        let is_leader = shared.replica.is_leader();
         // An observer hears of beats late, and has no timer that could be due.
-        let is_missed = (is_leader || shared.votes()) && shared.freshness().0 > period * 3 / 2;
-        let raft = shared.raft();
+        let is_missed =
+            (is_leader || shared.replica.votes()) && shared.freshness().0 > period * 3 / 2;
+        let raft = shared.replica.raft();
         raft.runtime_config().tick(is_missed || !shared.is_led());
         if is_leader {
             // A stopped engine is reported where it stops.

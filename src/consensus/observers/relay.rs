@@ -42,7 +42,7 @@ impl Observers {
     /// The vote to relay entries up to `last` under: the one of a leader that was elected and has them all. The leader of the
     /// last one did; one that this node follows now does too, since a leader's log has all that was committed before.
     fn vote_for(&self, last: LogId) -> Vote {
-        let own = self.raft().server_metrics().borrow_watched().vote;
+        let own = self.replica.raft().server_metrics().borrow_watched().vote;
         let of_entry = Vote { leader_id: *last.committed_leader_id(), committed: true };
         if own.committed && own.leader_id > of_entry.leader_id { own } else { of_entry }
     }
@@ -50,37 +50,37 @@ impl Observers {
     /// How this node is as a source.
     fn alive(&self) -> Alive {
         let (age, depth) = self.freshness();
-        let vote = self.raft().server_metrics().borrow_watched().vote;
+        let vote = self.replica.raft().server_metrics().borrow_watched().vote;
         let age_ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-        Alive { committed: self.state.applied_index(), vote, age_ms, depth }
+        Alive { committed: self.replica.state.applied_index(), vote, age_ms, depth }
     }
 
     fn admit(&self, urgency: Urgency, fed: usize) -> Result<(), &'static str> {
-        let voters = self.voters();
+        let voters = self.replica.voters();
         let (age, depth) = self.freshness();
-        let sessions = self.state.sessions();
+        let sessions = self.replica.state.sessions();
         let observers = sessions.borrow().values().filter(|p| !voters.contains(&p.node)).count();
         let supplier = Supplier {
-            leads: self.is_leader(),
-            votes: voters.contains(&self.node),
+            leads: self.replica.is_leader(),
+            votes: voters.contains(&self.replica.node),
             voters: voters.len(),
             observers,
             fed,
-            fed_max: self.config.followers_max.max(1),
-            fed_by_leader_max: self.config.followers_of_leader_max,
+            fed_max: self.replica.config.followers_max.max(1),
+            fed_by_leader_max: self.replica.config.followers_of_leader_max,
             depth,
-            is_fresh: age <= sources::stale_after(self.timing().election_max),
+            is_fresh: age <= sources::stale_after(self.replica.timing().election_max),
         };
         sources::admit(&supplier, urgency)
     }
 
     /// The voters and this node's own followers, for one that is refused.
     fn other_sources(&self) -> Vec<(NodeId, Placement)> {
-        let membership = self.membership();
-        let voters = self.voters();
+        let membership = self.replica.membership();
+        let voters = self.replica.voters();
         let voting = voters.iter().filter_map(|id| Some((*id, membership.get_node(id)?.clone())));
         let fed = self.followers.nodes();
-        let sessions = self.state.sessions();
+        let sessions = self.replica.state.sessions();
         let sessions = sessions.borrow();
         let following = sessions.values().filter(|peer| fed.contains(&peer.node));
         let following = following.map(|peer| (peer.node, peer.placement.clone()));
@@ -91,7 +91,7 @@ impl Observers {
 /// Encodes entries of the log, from `from` to `to` or as many as one frame takes. Gives the frame and its last index; none
 /// when the log does not have them any more.
 fn encode(shared: &Observers, from: u64, to: u64) -> Option<(Bytes, u64)> {
-    let piece = shared.log.read(from, to, FRAME_BYTES)?;
+    let piece = shared.replica.log.read(from, to, FRAME_BYTES)?;
     let last = piece.entries.last()?.log_id();
     let request = AppendEntriesRequest::<Types> {
         vote: shared.vote_for(last),
@@ -105,7 +105,7 @@ fn encode(shared: &Observers, from: u64, to: u64) -> Option<(Bytes, u64)> {
 /// Makes frames of what is applied, while anybody follows. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
     let followers = &shared.followers;
-    let mut applied = shared.state.applied();
+    let mut applied = shared.replica.state.applied();
     let mut count = followers.count.subscribe();
     let (mut since, mut sent) = (Instant::now(), 0_usize);
     loop {
@@ -123,7 +123,7 @@ pub(crate) async fn run(shared: Arc<Observers>) {
             _ = count.changed() => continue,
             () = tokio::time::sleep(HELD_MAX) => continue,
         }
-        let pause = shared.config.relay_pause;
+        let pause = shared.replica.config.relay_pause;
         if since.elapsed() >= pause {
             (since, sent) = (Instant::now(), 0);
         }
@@ -138,9 +138,10 @@ pub(crate) async fn run(shared: Arc<Observers>) {
 
 /// Adds frames up to what is applied now.
 fn fill(shared: &Observers) {
-    let bytes_max = usize::try_from(shared.config.relay_bytes.as_u64()).unwrap_or(usize::MAX);
-    let applied = shared.state.applied_index();
-    let vote = shared.raft().server_metrics().borrow_watched().vote;
+    let bytes_max =
+        usize::try_from(shared.replica.config.relay_bytes.as_u64()).unwrap_or(usize::MAX);
+    let applied = shared.replica.state.applied_index();
+    let vote = shared.replica.raft().server_metrics().borrow_watched().vote;
     shared.followers.ring.lock().set_leader((vote.leader_id.term, vote.leader_id.node_id));
     loop {
         let head = shared.followers.ring.lock().head();
@@ -174,11 +175,13 @@ pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Er
     };
     let next = wish.applied.map_or(0, |id| id.index().saturating_add(1));
     let fed = Fed { node: wish.node, next };
-    let admitted = if shared.is_member() && wish.node != shared.node {
+    let admitted = if shared.replica.is_member() && wish.node != shared.replica.node {
         let admit = |fed| shared.admit(wish.urgency, fed);
         is_shared_past(shared, &wish)
-            .and_then(|()| shared.links.host.share().map_err(|_| "it may not share its state"))
-            .and_then(|()| shared.followers.enter(fed, shared.state.applied_index(), admit))
+            .and_then(|()| {
+                shared.replica.links.host.share().map_err(|_| "it may not share its state")
+            })
+            .and_then(|()| shared.followers.enter(fed, shared.replica.state.applied_index(), admit))
     } else {
         Err("it has nothing yet")
     };
@@ -204,8 +207,8 @@ pub(crate) async fn serve(shared: &Observers, inbound: Inbound) -> Result<(), Er
 
 /// Tells whether the follower's last entry is the one that stands at its place here.
 fn is_shared_past(shared: &Observers, wish: &Wish) -> Result<(), &'static str> {
-    let differs = |id: LogId| shared.log.id_at(id.index()).is_some_and(|own| own != id);
-    let is_committed = |id: &LogId| id.index() <= shared.state.applied_index();
+    let differs = |id: LogId| shared.replica.log.id_at(id.index()).is_some_and(|own| own != id);
+    let is_committed = |id: &LogId| id.index() <= shared.replica.state.applied_index();
     if wish.applied.filter(is_committed).is_some_and(differs) {
         tracing::error!(node = %wish.node, applied = ?wish.applied, "a follower has another past");
         return Err("another past");
@@ -263,7 +266,7 @@ impl Feed<'_> {
     }
 
     fn due(&self) -> Duration {
-        self.shared.timing().heartbeat
+        self.shared.replica.timing().heartbeat
     }
 
     fn advance(&mut self, next: u64) -> Result<(), Error> {
@@ -286,7 +289,7 @@ impl Feed<'_> {
     }
 
     async fn send_all(&mut self, frames: &mut Vec<Bytes>) -> Result<(), Error> {
-        self.sender.send_moving(frames, self.shared.config.snapshot_idle_timeout).await
+        self.sender.send_moving(frames, self.shared.replica.config.snapshot_idle_timeout).await
     }
 
     /// Sends the newest snapshot, or goes on with the one that the follower has begun.
@@ -322,7 +325,7 @@ impl Feed<'_> {
     async fn take_snapshot(&mut self) -> Result<Held, Error> {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
-            let purged = self.shared.log.purged().map_or(0, |id| id.index());
+            let purged = self.shared.replica.log.purged().map_or(0, |id| id.index());
             let least =
                 self.begun.filter(|it| it.chunks == 0).map_or(0, |it| it.last.index()).max(purged);
             let is_usable =
@@ -333,7 +336,7 @@ impl Feed<'_> {
                 held.used = Instant::now();
                 return Ok(held.clone());
             }
-            let taken = self.shared.raft().get_snapshot().await;
+            let taken = self.shared.replica.raft().get_snapshot().await;
             let taken = taken.map_err(|_| over("the engine has stopped"))?;
             if let Some(taken) = taken.filter(|taken| is_usable(&taken.meta)) {
                 let (meta, snapshot) = (taken.meta, taken.snapshot);
@@ -342,7 +345,7 @@ impl Feed<'_> {
                 continue;
             }
             // A stopped engine is reported where it stops.
-            let _stopped = self.shared.raft().trigger().snapshot().await;
+            let _stopped = self.shared.replica.raft().trigger().snapshot().await;
             tokio::time::sleep(self.due()).await;
             self.tell().await?;
         }

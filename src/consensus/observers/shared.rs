@@ -3,7 +3,6 @@
 //! Owns who leads as far as this node knows, which an observer learns from its source. Invariant: of two leaders the one of the
 //! later term counts.
 
-use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -21,31 +20,23 @@ use crate::ids::{NodeId, Placement};
 /// How often is looked for a leader where nothing tells of one.
 const LOOK: Duration = Duration::from_millis(5);
 
-/// What the tasks of this room share, over the replica.
+/// The state that the tasks of this module share, and that of each lower layer.
 pub(crate) struct Observers {
-    pub(crate) below: Arc<Replica>,
+    pub(crate) replica: Arc<Replica>,
     pub(crate) contact: Contact,
     pub(crate) upstream: Upstream,
     pub(crate) followers: Followers,
 }
 
-impl Deref for Observers {
-    type Target = Replica;
-
-    fn deref(&self) -> &Replica {
-        &self.below
-    }
-}
-
 impl Observers {
-    pub(crate) fn new(below: Arc<Replica>) -> Self {
+    pub(crate) fn new(replica: Arc<Replica>) -> Self {
         let (contact, upstream) = (Contact::default(), Upstream::default());
-        Self { below, contact, upstream, followers: Followers::default() }
+        Self { replica, contact, upstream, followers: Followers::default() }
     }
 
     /// The leader that this node knows of.
     pub(crate) fn leader(&self) -> Option<(NodeId, Placement)> {
-        let metrics = self.raft().server_metrics();
+        let metrics = self.replica.raft().server_metrics();
         let metrics = metrics.borrow_watched();
         let leader = match self.newer_leader(metrics.vote) {
             Some(newer) => newer?,
@@ -56,7 +47,7 @@ impl Observers {
 
     /// The index up to which all members have the log, on the leader.
     pub(crate) fn replicated(&self) -> Option<u64> {
-        let metrics = self.raft().metrics();
+        let metrics = self.replica.raft().metrics();
         let metrics = metrics.borrow_watched();
         let members = metrics.replication.as_ref()?.values();
         members.map(|last| last.map_or(0, |id| id.index())).min()
@@ -64,12 +55,12 @@ impl Observers {
 
     /// Waits until this node knows of another leader than `known`.
     pub(crate) async fn other_leader(&self, known: NodeId) {
-        let mut metrics = self.raft().server_metrics();
+        let mut metrics = self.replica.raft().server_metrics();
         while self.leader().is_none_or(|(id, _)| id == known) {
             // What tells of a change may be the engine, or a member that this node follows.
             if let Ok(Err(_)) = timeout(LOOK, metrics.changed()).await {
                 sleep(LOOK).await;
-                metrics = self.raft().server_metrics();
+                metrics = self.replica.raft().server_metrics();
             }
         }
     }
@@ -82,24 +73,24 @@ impl Observers {
 
     /// Tells whether this node has a leader that a quorum answers, as far as it can know.
     pub(crate) fn is_led(&self) -> bool {
-        let most = self.timing().election_max;
-        if self.is_leader() {
+        let most = self.replica.timing().election_max;
+        if self.replica.is_leader() {
             return self.freshness().0 <= most;
         }
-        let most = if self.votes() { most } else { sources::stale_after(most) };
+        let most = if self.replica.votes() { most } else { sources::stale_after(most) };
         self.contact.led().is_some_and(|at| at.elapsed() <= most)
     }
 
     /// How long ago this node, or the voter at the beginning of the chain that feeds it, heard of a leader; and how many nodes
     /// stand between this one and that voter.
     pub(crate) fn freshness(&self) -> (Duration, u8) {
-        if self.is_leader() {
+        if self.replica.is_leader() {
             // Alone it needs nobody's word; else the last one of a majority counts.
-            let alone = self.voters().len() <= 1;
-            let age = if alone { Some(Duration::ZERO) } else { self.quorum_age() };
+            let alone = self.replica.voters().len() <= 1;
+            let age = if alone { Some(Duration::ZERO) } else { self.replica.quorum_age() };
             return (age.unwrap_or(Duration::MAX), 0);
         }
-        let own = self.votes().then(|| (self.contact.heard(), 0));
+        let own = self.replica.votes().then(|| (self.contact.heard(), 0));
         let chain = self.upstream.chain();
         let best = own.into_iter().chain(chain).min_by_key(|(age, _)| *age);
         best.unwrap_or((Duration::MAX, u8::MAX))
@@ -107,10 +98,10 @@ impl Observers {
 
     /// Where a node is reached, as far as this one knows.
     pub(crate) fn placement_of(&self, node: NodeId) -> Option<Placement> {
-        if let Some(placement) = self.membership().get_node(&node) {
+        if let Some(placement) = self.replica.membership().get_node(&node) {
             return Some(placement.clone());
         }
-        let sessions = self.state.sessions();
+        let sessions = self.replica.state.sessions();
         let by_session = sessions.borrow().values().find(|peer| peer.node == node).cloned();
         let known = || self.upstream.placement(node);
         by_session.map(|peer| peer.placement).or_else(known)

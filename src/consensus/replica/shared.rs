@@ -1,7 +1,7 @@
 //! What all tasks of consensus share: the engine, the replicated state, the way to the other members.
 //!
-//! Owns the questions about this node's place in the Raft group. Decides nothing. Each room above has a struct like this for its
-//! own tasks, which derefs to the one below it. Invariant: the engine is asked for anew each time, since it is another one
+//! Owns the questions about this node's place in the Raft group. Decides nothing. Each higher layer has a struct like this for its
+//! own tasks, with a field for each layer below it. Invariant: the engine is asked for anew each time, since it is another one
 //! after the cluster has been formed anew.
 
 use std::collections::BTreeSet;

@@ -27,17 +27,17 @@ const APPLY_MAX: Duration = Duration::from_millis(100);
 impl Requests {
     /// Tells whether a lease holds, and has held since it was taken.
     pub(super) fn holds(&self, lease: &Held) -> bool {
-        lease.holds(self.stand()) && !self.yield_promise.is_bound()
+        lease.holds(self.replica.stand()) && !self.replica.yield_promise.is_bound()
     }
 
     /// The lease of this node, if it has one that holds.
     pub(super) fn held_lease(&self) -> Option<Held> {
-        self.lease.last().filter(|lease| self.holds(lease))
+        self.replica.lease.last().filter(|lease| self.holds(lease))
     }
 
     /// Has the voters asked again in time, for reads that go on.
     pub(super) fn renew_lease(&self) {
-        if self.lease.is_due(self.clock.elapsed()) {
+        if self.replica.lease.is_due(self.replica.clock.elapsed()) {
             self.read_indexes.renew();
         }
     }
@@ -47,18 +47,18 @@ impl Requests {
         self.held_lease()?;
         self.settle_unix_time().await;
         // Before the index, which then knows of all that was put off by then.
-        let at = self.state.stamp();
-        let held = self.lease.last()?;
+        let at = self.replica.state.stamp();
+        let held = self.replica.lease.last()?;
         // What this node has answered itself is in its state. Others have answered only what it had told them is committed.
-        let index = held.committed.max(self.links.committed());
+        let index = held.committed.max(self.replica.links.committed());
         // Behind the index: a lease that holds by now held when the index was read.
         if !self.holds(&held) {
             return None;
         }
         self.renew_lease();
-        if self.state.applied_index() < index {
+        if self.replica.state.applied_index() < index {
             let index = self.seen_of(index).await?;
-            let mut applied = self.state.applied();
+            let mut applied = self.replica.state.applied();
             let reached = applied.wait_for(|applied| *applied >= index);
             timeout(APPLY_MAX, reached).await.ok()?.ok()?;
         }
@@ -68,21 +68,21 @@ impl Requests {
     /// Tells the last vote that this node gave, and for how long it surely gives no other.
     pub(crate) async fn tell_vote(&self) -> Answer {
         // Before the look at the engine: the next engine keeps whatever this one promises.
-        self.gate.promise();
-        let (vote, longest) = (self.given_vote(), self.engines.timing().election_max);
+        self.replica.gate.promise();
+        let (vote, longest) = (self.given_vote(), self.replica.engines.timing().election_max);
         let look = |state: &RaftState<Types>| (*state.vote_ref(), state.vote_last_modified());
-        let heard = match timeout(LOOK_MAX, self.raft().with_raft_state(look)).await {
+        let heard = match timeout(LOOK_MAX, self.replica.raft().with_raft_state(look)).await {
             Ok(Ok((own, heard))) if own.committed && vote == Some(own) => heard,
             _ => None,
         };
         // A new engine gives its start as the time of its vote, but holds to no leader until it has heard one.
-        let age = self.engines.age();
+        let age = self.replica.engines.age();
         let since =
             heard.map(|at| at.elapsed()).filter(|since| *since < age).unwrap_or(Duration::MAX);
         Answer::GivenVote {
             vote,
             holds_for: longest
-                .min(self.engines.timing().election_max)
+                .min(self.replica.engines.timing().election_max)
                 .min(PROMISE_MAX)
                 .saturating_sub(since),
         }

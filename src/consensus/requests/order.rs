@@ -69,12 +69,12 @@ fn has_scripts(action: &Action) -> bool {
 impl Requests {
     /// Ends the script that runs at the leader; tells whether one does.
     pub(crate) async fn kill_script(&self) -> bool {
-        let Some((leader, placement)) = self.leader() else { return false };
-        let answer = if leader == self.node {
+        let Some((leader, placement)) = self.observers.leader() else { return false };
+        let answer = if leader == self.replica.node {
             Ok(self.order.kill_script())
         } else {
-            let peer = self.links.peer(leader, &placement);
-            self.links.call(&peer, &Call::KillScript, ANSWER_MAX).await
+            let peer = self.replica.links.peer(leader, &placement);
+            self.replica.links.call(&peer, &Call::KillScript, ANSWER_MAX).await
         };
         matches!(answer, Ok(Answer::Done))
     }
@@ -87,7 +87,7 @@ impl Requests {
             self.order.patience.end();
             return appended;
         }
-        let entry = Entry { at: self.state.stamp(), action };
+        let entry = Entry { at: self.replica.state.stamp(), action };
         let ahead = self.follow(&mut turn, &entry);
         let written = self.write(entry, None).await;
         // Whoever gives up before that leaves no fork that has more than the log.
@@ -105,7 +105,7 @@ impl Requests {
             ahead.extent.last = ahead.extent.last.saturating_add(1);
             return Some(ahead);
         }
-        self.state.free(ahead);
+        self.replica.state.free(ahead);
         None
     }
 
@@ -115,9 +115,10 @@ impl Requests {
         };
         let Settings { lua, key_max } = self.order.settings.lock().clone();
         // The cluster's limit takes the place of the configured one.
-        let mut changed = self.own.configured.differences(self.settings());
+        let mut changed = self.replica.own.configured.differences(self.replica.settings());
         let is_changed = changed.any(|setting| setting == Setting::KeyMax);
-        let key_max = if is_changed { self.settings().count(Setting::KeyMax) } else { key_max };
+        let key_max =
+            if is_changed { self.replica.settings().count(Setting::KeyMax) } else { key_max };
         let bytes_max = self.submission_max.saturating_sub(codec::size_of(&requests));
         let limits = ScriptLimits { bytes_max, key_max };
         self.order.patience.begin(lua.time_max);
@@ -131,7 +132,7 @@ impl Requests {
                 Box::new(Engine::new(scripts::Limits::new(&lua, watch)))
             });
             let action = Action::Batch { session, serial, acknowledged, requests };
-            let entry = Entry { at: self.state.stamp(), action };
+            let entry = Entry { at: self.replica.state.stamp(), action };
             let patience = Arc::clone(&self.order.patience);
             let rehearse = move || {
                 let mut ahead = ahead;
@@ -152,7 +153,7 @@ impl Requests {
                     return written;
                 }
                 Rehearsed::Again(next) => {
-                    self.state.free(ahead);
+                    self.replica.state.free(ahead);
                     requests = next;
                 }
             }
@@ -164,7 +165,7 @@ impl Requests {
         if let Ok(mut turn) = self.order.turn.try_lock()
             && let Some(ahead) = turn.ahead.take_if(|ahead| ahead.used.elapsed() >= IDLE)
         {
-            self.state.free(ahead);
+            self.replica.state.free(ahead);
         }
     }
 
@@ -172,9 +173,9 @@ impl Requests {
     /// comes of it.
     async fn is_right(&self, ahead: &Ahead) -> bool {
         ahead.made.elapsed() < LIFE
-            && ahead.formation == self.links.formation()
-            && self.is_leader()
-            && self.log.vote().is_some_and(|vote| ahead.leader == vote.leader_id)
+            && ahead.formation == self.replica.links.formation()
+            && self.replica.is_leader()
+            && self.replica.log.vote().is_some_and(|vote| ahead.leader == vote.leader_id)
             && self.extent().await == Some(ahead.extent)
     }
 
@@ -184,23 +185,23 @@ impl Requests {
             last: state.log_ids.last().map_or(0, |id| id.index()),
             membership: *state.membership_state.effective().log_id(),
         };
-        self.raft().with_raft_state(look).await.ok()
+        self.replica.raft().with_raft_state(look).await.ok()
     }
 
     /// Forks the state once it has everything that was proposed: an entry that is proposed behind that is applied then.
     async fn catch_up(&self) -> Result<Ahead, Refused> {
-        let formation = self.links.formation();
+        let formation = self.replica.links.formation();
         let leader = self.apply_proposed().await?;
         // What stands behind the tick is the engine's own.
         let extent = self.extent().await.ok_or(Refused::Stopped)?;
-        let keyspace = self.state.with(Keyspace::fork);
+        let keyspace = self.replica.state.with(Keyspace::fork);
         let now = Instant::now();
         Ok(Ahead { keyspace, leader, extent, formation, made: now, used: now })
     }
 
     /// Waits until all that was proposed is applied here. Gives the leadership under which it was.
     pub(super) async fn apply_proposed(&self) -> Result<LeaderId, Refused> {
-        let tick = Entry { at: self.state.stamp(), action: Action::Tick };
+        let tick = Entry { at: self.replica.state.stamp(), action: Action::Tick };
         let outcome = self.write(tick, None).await?.await;
         let response = outcome.map_err(|_| Refused::Stopped)?.map_err(|_| Refused::NotLeader)?;
         Ok(*response.log_id.committed_leader_id())
@@ -213,7 +214,7 @@ impl Requests {
         leader: Option<LeaderId>,
     ) -> Result<Outcome, Refused> {
         let (responder, outcome) = OneshotResponder::<Types, _>::new_pair();
-        let raft = self.raft();
+        let raft = self.replica.raft();
         let mut request = raft.write(Proposal(Arc::new(entry))).responder(responder);
         if let Some(leader) = leader {
             request = request.with_leader(leader);

@@ -34,7 +34,7 @@ pub(crate) async fn run(shared: &Requests, inbox: &mut mpsc::Receiver<Forwarded>
             batch = inbox.recv(), if under_way.len() < UNDER_WAY_MAX => {
                 let Forwarded { session, serial, acknowledged, requests } = batch?;
                 // This leader may have yet to apply the entry that raised the level, or may have gone on without it.
-                if requests.iter().any(|it| it.level() > Level::V0_2 && it.level() > shared.state.level()) {
+                if requests.iter().any(|it| it.level() > Level::V0_2 && it.level() > shared.replica.state.level()) {
                     return Some(serial);
                 }
                 shared.session_clocks.hear(session);
@@ -84,7 +84,7 @@ pub(crate) async fn serve(shared: &Requests, inbound: Inbound) -> Result<(), Err
 fn unreadable(shared: &Requests, peer: &str, frame: &[u8], error: &codec::Error) -> Option<u64> {
     let batch = codec::decode_start::<(SessionId, u64)>(frame).ok().map(|(batch, _)| batch);
     if shared.unreadable_batch.lock().replace(batch) != Some(batch) {
-        let release = shared.own.release();
+        let release = shared.replica.own.release();
         tracing::error!(peer, %error, "this leader (quorate {release}) cannot read a forwarded write, and refuses it");
     }
     batch.map(|(_, serial)| serial)

@@ -66,12 +66,12 @@ async fn round(shared: &Requests, waiting: Vec<Waiting>) {
 
 /// Tells how far a node must have applied to answer reads that began before it asked.
 pub(crate) async fn answer(shared: &Requests, asker: NodeId, vote: Option<Vote>) -> Answer {
-    if !shared.is_leader() {
-        return Answer::NotLeader { leader: shared.leader() };
+    if !shared.replica.is_leader() {
+        return Answer::NotLeader { leader: shared.observers.leader() };
     }
     shared.settle_unix_time().await;
     // Before the index, which then knows of all that was put off by then.
-    let at = shared.state.stamp();
+    let at = shared.replica.state.stamp();
     let mut index = shared.index_by_lease().await;
     if index.is_none() {
         index = shared.index_between_two(asker, vote).await;
@@ -85,12 +85,12 @@ pub(crate) async fn answer(shared: &Requests, asker: NodeId, vote: Option<Vote>)
     };
     match index {
         Some(index) => {
-            if asker != shared.node {
-                shared.links.want_commits();
+            if asker != shared.replica.node {
+                shared.replica.links.want_commits();
             }
             Answer::ReadIndex { index, at }
         }
-        None => Answer::NotLeader { leader: shared.leader() },
+        None => Answer::NotLeader { leader: shared.observers.leader() },
     }
 }
 
@@ -128,19 +128,20 @@ impl Footing {
 impl Requests {
     /// The last vote that this node gave, as long as it keeps to its formation.
     pub(crate) fn given_vote(&self) -> Option<Vote> {
-        self.log.vote().filter(|_| !self.yield_promise.is_bound())
+        self.replica.log.vote().filter(|_| !self.replica.yield_promise.is_bound())
     }
 
     async fn footing(&self) -> Option<Footing> {
-        let node = self.node;
+        let node = self.replica.node;
         let look = move |state: &RaftState<Types>| Footing::of(node, state);
         // Before the look: what is delegated under a later vote takes its place.
-        let delegated = self.log.vote().map(|vote| (vote, self.links.acks.delegated(vote)));
-        let mut footing = self.raft().with_raft_state(look).await.ok()??;
+        let delegated =
+            self.replica.log.vote().map(|vote| (vote, self.replica.links.acks.delegated(vote)));
+        let mut footing = self.replica.raft().with_raft_state(look).await.ok()??;
         let (_, delegated) =
             delegated.filter(|(vote, _)| vote.leader_id == footing.vote.leader_id)?;
         footing.committed = footing.committed.max(delegated);
-        (!self.yield_promise.is_bound()).then_some(footing)
+        (!self.replica.yield_promise.is_bound()).then_some(footing)
     }
 
     /// The committed index, if this node leads on a lease.
@@ -154,20 +155,20 @@ impl Requests {
     /// The committed index, if this node leads and is, together with the one that asks and had this vote when it asked, a
     /// majority of the voters.
     pub(crate) async fn index_between_two(&self, asker: NodeId, vote: Option<Vote>) -> Option<u64> {
-        vote.filter(|vote| vote.leader_id.node_id == self.node)?;
+        vote.filter(|vote| vote.leader_id.node_id == self.replica.node)?;
         let footing = self.footing().await?;
-        footing.is_with(self.node, asker, vote).then_some(footing.committed)
+        footing.is_with(self.replica.node, asker, vote).then_some(footing.committed)
     }
 
     /// The committed index of now, if this node leads and a majority of the voters tells so.
     pub(crate) async fn index_of_majority(&self) -> Option<u64> {
-        let begun = self.stand();
+        let begun = self.replica.stand();
         let footing = self.footing().await?;
-        let mut with_it = BTreeSet::from([self.node]);
+        let mut with_it = BTreeSet::from([self.replica.node]);
         let voters: BTreeSet<_> = footing.configs.iter().flatten().copied().collect();
-        let others = voters.into_iter().filter(|id| *id != self.node);
+        let others = voters.into_iter().filter(|id| *id != self.replica.node);
         let mut told: FuturesUnordered<_> = others.map(|id| self.vote_of(id)).collect();
-        let mut promised = self.timing().election_max;
+        let mut promised = self.replica.timing().election_max;
         while !footing.is_majority(&with_it) {
             let (voter, vote, holds_for) = told.next().await?;
             if vote == Some(footing.vote) {
@@ -176,9 +177,9 @@ impl Requests {
             }
         }
         // A leader that was removed has another one lead soon, of its own accord.
-        let stays = footing.configs.iter().all(|voters| voters.contains(&self.node));
-        if stays && self.config.leader_lease {
-            self.lease.take(begun, footing.vote, footing.committed, promised);
+        let stays = footing.configs.iter().all(|voters| voters.contains(&self.replica.node));
+        if stays && self.replica.config.leader_lease {
+            self.replica.lease.take(begun, footing.vote, footing.committed, promised);
         }
         Some(footing.committed)
     }
@@ -186,8 +187,8 @@ impl Requests {
     /// Asks another voter for the last vote that it gave, and for how long it gives no other.
     async fn vote_of(&self, voter: NodeId) -> (NodeId, Option<Vote>, Duration) {
         let asked = async {
-            let peer = self.links.peer(voter, &self.placement_of(voter)?);
-            let told = self.links.call(&peer, &Call::GivenVote, VOTE_MAX).await.ok()?;
+            let peer = self.replica.links.peer(voter, &self.observers.placement_of(voter)?);
+            let told = self.replica.links.call(&peer, &Call::GivenVote, VOTE_MAX).await.ok()?;
             let Answer::GivenVote { vote, holds_for } = told else { return None };
             Some((vote, holds_for))
         };

@@ -84,27 +84,27 @@ fn refuse_late(waiting: &mut Vec<Reading>) {
 
 /// Asks the leader how far the state must be, and waits until it is. Gives the leader's clock.
 async fn ask(shared: &Requests) -> Option<Timestamp> {
-    let (leader, placement) = shared.leader()?;
+    let (leader, placement) = shared.observers.leader()?;
     let question = async {
-        if leader == shared.node {
+        if leader == shared.replica.node {
             return Some(read_index::answer(shared, leader, None).await);
         }
-        let peer = shared.links.peer(leader, &placement);
-        let call = Call::ReadIndex { node: shared.node, vote: shared.given_vote() };
-        shared.links.call(&peer, &call, QUESTION_MAX).await.ok()
+        let peer = shared.replica.links.peer(leader, &placement);
+        let call = Call::ReadIndex { node: shared.replica.node, vote: shared.given_vote() };
+        shared.replica.links.call(&peer, &call, QUESTION_MAX).await.ok()
     };
     let answered = tokio::select! {
         answered = timeout(QUESTION_MAX, question) => answered.ok()??,
         // The one that was asked leads no longer, and may not even live.
-        () = shared.other_leader(leader) => return None,
+        () = shared.observers.other_leader(leader) => return None,
     };
     let Answer::ReadIndex { index, at } = answered else {
         return None;
     };
-    if index < shared.state.long.unasked() {
+    if index < shared.replica.state.long.unasked() {
         return None;
     }
-    let mut applied = shared.state.applied();
+    let mut applied = shared.replica.state.applied();
     let reached = applied.wait_for(|applied| *applied >= index);
     timeout(QUESTION_MAX, reached).await.ok()?.ok()?;
     Some(at)

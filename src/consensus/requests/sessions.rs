@@ -24,16 +24,16 @@ const TOGETHER: Duration = Duration::from_millis(20);
 impl Requests {
     /// Renews a session, if this node leads and knows it.
     pub(crate) fn renew_session(&self, session: SessionId) -> Answer {
-        let not_leader = || Answer::NotLeader { leader: self.leader() };
-        if !self.is_leader() {
+        let not_leader = || Answer::NotLeader { leader: self.observers.leader() };
+        if !self.replica.is_leader() {
             return not_leader();
         }
         self.session_clocks.hear(session);
         // Before the look at the state: a leader that was just elected, or that a follower is ahead of, may have yet to apply what
         // opened the session.
-        let knows_all =
-            self.has_applied_own() && self.state.applied_index() >= self.links.committed();
-        let is_open = self.state.is_open(session);
+        let knows_all = self.replica.has_applied_own()
+            && self.replica.state.applied_index() >= self.replica.links.committed();
+        let is_open = self.replica.state.is_open(session);
         match (is_open, knows_all) {
             (true, _) => Answer::Done,
             (false, true) => Answer::NoSession,
@@ -53,7 +53,7 @@ impl Requests {
         if !matches!(proposed, Answer::Done) {
             return proposed;
         }
-        let opened = self.state.with(|keyspace| {
+        let opened = self.replica.state.with(|keyspace| {
             let mut sessions = keyspace.sessions().iter();
             sessions
                 .find(|(_, open)| open.node == node && open.is_opened_by(nonce))
@@ -69,65 +69,66 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     loop {
         if pause < LOOK { sleep(pause) } else { beat::next(LOOK) }.await;
         pause = LOOK;
-        trim_log(&shared).await;
+        trim_log(&shared.observers).await;
         shared.rest();
-        if !shared.is_leader() {
+        if !shared.replica.is_leader() {
             shared.session_clocks.step_down();
             continue;
         }
-        let silent = shared.session_clocks.silent(&shared);
+        let silent = shared.session_clocks.silent(&shared.replica);
         // Without a quorum nothing can be ended.
-        if !shared.is_led() {
+        if !shared.observers.is_led() {
             continue;
         }
         for session in silent {
             // It may have spoken while another one was ended.
             let heard = shared.session_clocks.heard(session);
-            if heard.is_some_and(|heard| heard > shared.timing().session_timeout) {
+            if heard.is_some_and(|heard| heard > shared.replica.timing().session_timeout) {
                 end_session(&shared, session).await;
             }
         }
-        let due = || shared.state.with(crate::keyspace::Keyspace::next_deadline);
-        if due().is_some_and(|due| due <= shared.state.stamp()) {
+        let due = || shared.replica.state.with(crate::keyspace::Keyspace::next_deadline);
+        if due().is_some_and(|due| due <= shared.replica.state.stamp()) {
             shared.propose(Action::Tick).await;
         }
         if let Some(due) = due() {
-            let left = due.as_millis().saturating_sub(shared.state.time.now().as_millis());
+            let left = due.as_millis().saturating_sub(shared.replica.state.time.now().as_millis());
             pause = Duration::from_millis(left).clamp(TOGETHER, LOOK);
         }
     }
 }
 
 async fn end_session(shared: &Requests, session: SessionId) {
-    let node = shared.state.with(|keyspace| keyspace.sessions().get(&session).map(|s| s.node));
-    let timeout = shared.timing().session_timeout;
+    let node =
+        shared.replica.state.with(|keyspace| keyspace.sessions().get(&session).map(|s| s.node));
+    let timeout = shared.replica.timing().session_timeout;
     tracing::warn!(%session, ?node, ?timeout, "ending a session that was silent for too long");
     shared.propose(Action::Expire { session }).await;
 }
 
 /// The task that keeps this node's session alive at the leader. Runs until the node is dropped.
 pub(crate) async fn keep_session(shared: Arc<Requests>) {
-    let mut ticks = shared.ticker(|timing| timing.session_timeout / 4);
+    let mut ticks = shared.replica.ticker(|timing| timing.session_timeout / 4);
     loop {
         ticks.tick().await;
-        let every = shared.timing().session_timeout / 4;
+        let every = shared.replica.timing().session_timeout / 4;
         let (Some(session), Some((leader, placement))) =
-            (shared.state.pending.known_session(), shared.leader())
+            (shared.replica.state.pending.known_session(), shared.observers.leader())
         else {
             continue;
         };
-        let answer = if leader == shared.node {
+        let answer = if leader == shared.replica.node {
             // What another leader has opened may be over without a trace in the snapshot that brought this one here.
             Ok(shared.renew_session(session))
         } else {
-            let peer = shared.links.peer(leader, &placement);
-            shared.links.call(&peer, &Call::Renew { session }, every).await
+            let peer = shared.replica.links.peer(leader, &placement);
+            shared.replica.links.call(&peer, &Call::Renew { session }, every).await
         };
         if matches!(answer, Ok(Answer::Done | Answer::NoSession)) {
             *shared.renewed.lock() = Instant::now();
         }
         if matches!(answer, Ok(Answer::NoSession)) {
-            shared.state.pending.lose_session(session);
+            shared.replica.state.pending.lose_session(session);
         }
     }
 }

@@ -2,7 +2,6 @@
 //!
 //! Owns the proposal of entries that no client asks for. Invariant: such an entry is applied here when its proposal is done.
 
-use std::ops::Deref;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -14,13 +13,15 @@ use super::index_queue::IndexQueue;
 use super::session_clocks::SessionClocks;
 use crate::command::Action;
 use crate::consensus::observers::shared::Observers;
+use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::wire::Answer;
 use crate::consensus::session::clients::Clients;
 use crate::ids::SessionId;
 
-/// What the tasks of this room share, over that of the observers.
+/// The state that the tasks of this module share, and that of each lower layer.
 pub(crate) struct Requests {
-    pub(crate) below: Arc<Observers>,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) observers: Arc<Observers>,
     pub(crate) session_clocks: SessionClocks,
     pub(crate) clients: Clients,
     pub(crate) read_indexes: IndexQueue,
@@ -34,14 +35,6 @@ pub(crate) struct Requests {
     pub(crate) submission_max: usize,
 }
 
-impl Deref for Requests {
-    type Target = Observers;
-
-    fn deref(&self) -> &Observers {
-        &self.below
-    }
-}
-
 impl Requests {
     /// Proposes an entry of the leader's own and waits until it is applied here.
     pub(crate) async fn propose(&self, action: Action) -> Answer {
@@ -50,6 +43,6 @@ impl Requests {
         {
             return Answer::Done;
         }
-        Answer::NotLeader { leader: self.leader() }
+        Answer::NotLeader { leader: self.observers.leader() }
     }
 }

@@ -37,7 +37,7 @@ const ALIVE: Duration = Duration::from_secs(1);
 
 /// Lets entries be seen when it is time. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Requests>) {
-    let long = &shared.state.long;
+    let long = &shared.replica.state.long;
     let mut ready = long.ready.subscribe();
     long.has_asker.store(true, Ordering::SeqCst);
     loop {
@@ -57,13 +57,13 @@ pub(crate) async fn run(shared: Arc<Requests>) {
 
 /// Tells another node whether an entry may be seen whose work it has done.
 pub(crate) async fn answer(shared: &Requests, node: NodeId, index: u64) -> Answer {
-    if !shared.is_leader() {
-        return Answer::NotLeader { leader: shared.leader() };
+    if !shared.replica.is_leader() {
+        return Answer::NotLeader { leader: shared.observers.leader() };
     }
-    if shared.voters().contains(&node) {
-        shared.state.long.others.send_modify(|others| _ = others.insert(node, index));
+    if shared.replica.voters().contains(&node) {
+        shared.replica.state.long.others.send_modify(|others| _ = others.insert(node, index));
     }
-    let mut applied = shared.state.applied();
+    let mut applied = shared.replica.state.applied();
     let shown = applied.wait_for(|applied| *applied >= index);
     match timeout(ANSWER_MAX, shown).await {
         Ok(Ok(_)) => Answer::Done,
@@ -75,15 +75,15 @@ impl Requests {
     /// Waits until an entry may be seen.
     async fn permit(&self, ready: Ready) {
         loop {
-            if self.is_leader() {
+            if self.replica.is_leader() {
                 return self.wait_for_voters(ready).await;
             }
-            if let Some((leader, _)) = self.leader() {
+            if let Some((leader, _)) = self.observers.leader() {
                 tokio::select! {
                     is_shown = self.is_shown(ready.id.index()) => if is_shown {
                         return;
                     },
-                    () = self.other_leader(leader) => {}
+                    () = self.observers.other_leader(leader) => {}
                 }
             }
             sleep(PAUSE).await;
@@ -92,10 +92,11 @@ impl Requests {
 
     /// Waits until the other voters are ready too, or have had their time: who reads at them waits from then on.
     async fn wait_for_voters(&self, ready: Ready) {
-        let voters = self.voters();
-        let is_awaited = |id: &NodeId| *id != self.node && self.is_alive(*id, ALIVE);
+        let voters = self.replica.voters();
+        let is_awaited =
+            |id: &NodeId| *id != self.replica.node && self.replica.is_alive(*id, ALIVE);
         let awaited: Vec<_> = voters.into_iter().filter(is_awaited).collect();
-        let mut others = self.state.long.others.subscribe();
+        let mut others = self.replica.state.long.others.subscribe();
         let all = others.wait_for(|others| {
             let is_ready =
                 |id: &NodeId| others.get(id).is_some_and(|index| *index >= ready.id.index());
@@ -107,16 +108,17 @@ impl Requests {
 
     /// Asks the leader whether it has shown an entry.
     async fn is_shown(&self, index: u64) -> bool {
-        let Some((leader, placement)) = self.leader() else { return false };
-        let (node, peer) = (self.node, self.links.peer(leader, &placement));
-        let answer = self.links.call(&peer, &Call::Ready { node, index }, QUESTION_MAX).await;
+        let Some((leader, placement)) = self.observers.leader() else { return false };
+        let (node, peer) = (self.replica.node, self.replica.links.peer(leader, &placement));
+        let answer =
+            self.replica.links.call(&peer, &Call::Ready { node, index }, QUESTION_MAX).await;
         matches!(answer, Ok(Answer::Done))
     }
 
     /// How far a node must have applied to have seen what anybody has, if this node leads and `committed` is committed: up to
     /// there, or up to an entry that this leader still hides.
     pub(crate) async fn seen_of(&self, committed: u64) -> Option<u64> {
-        let state = &self.state;
+        let state = &self.replica.state;
         let (mut applied, mut hidden) = (state.applied(), state.long.hidden.subscribe());
         let seen = async {
             loop {
@@ -126,7 +128,7 @@ impl Requests {
                 let first = *hidden.borrow_and_update();
                 if let Some(first) = first.filter(|first| first.index() <= committed) {
                     // One of an earlier term may have been shown by the leader of that term.
-                    let vote = self.log.vote()?;
+                    let vote = self.replica.log.vote()?;
                     let is_own = *first.committed_leader_id() == vote.leader_id;
                     return Some(if is_own { first.index().saturating_sub(1) } else { committed });
                 }

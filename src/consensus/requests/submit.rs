@@ -34,13 +34,13 @@ pub(crate) async fn submit(
     deadline: Instant,
 ) -> Result<Vec<Reply>, Error> {
     let needed = requests.iter().map(Request::level).fold(Level::V0_2, Level::max);
-    if needed == Level::V0_2 || needed <= shared.state.level() {
+    if needed == Level::V0_2 || needed <= shared.replica.state.level() {
         return enqueue(shared, submissions, requests, deadline).await;
     }
     let Err(refusal) = Box::pin(shared.require(needed, deadline)).await? else {
         return enqueue(shared, submissions, requests, deadline).await;
     };
-    let level = shared.state.level();
+    let level = shared.replica.state.level();
     let are_taken: Vec<_> = requests.iter().map(|request| request.level() <= level).collect();
     requests.retain(|request| request.level() <= level);
     let mut replies = Vec::new().into_iter();
@@ -75,7 +75,7 @@ pub(crate) async fn release_clients(shared: Arc<Requests>, submissions: mpsc::Se
         let ended = shared.clients.ended(RELEASED_TOGETHER_MAX).await;
         let requests = ended.iter().map(|client| release(*client)).collect();
         // What the session has taken with it is gone as well; a release of nothing does nothing.
-        let deadline = Instant::now() + shared.config.request_timeout;
+        let deadline = Instant::now() + shared.replica.config.request_timeout;
         match submit(&shared, &submissions, requests, deadline).await {
             Ok(_) => shared.clients.released(&ended),
             Err(Error::Stopped) => return,
@@ -97,10 +97,10 @@ pub(crate) async fn claim(
     submissions: &mpsc::Sender<Submission>,
     operation: Operation,
 ) -> Result<Reply, Error> {
-    let settling = shared.state.pending.receipts.begin(GATHER);
+    let settling = shared.replica.state.pending.receipts.begin(GATHER);
     let mut requests: Vec<_> = settling.iter().map(Settling::request).collect();
     requests.push(Request::One(operation));
-    let deadline = Instant::now() + shared.config.request_timeout;
+    let deadline = Instant::now() + shared.replica.config.request_timeout;
     let mut replies = submit(shared, submissions, requests, deadline).await?;
     if let Some(settling) = settling {
         settling.done();
@@ -110,7 +110,7 @@ pub(crate) async fn claim(
 
 /// Tells what no pop takes along. Runs until the node is dropped.
 pub(crate) async fn settle_receipts(shared: Arc<Requests>, submissions: mpsc::Sender<Submission>) {
-    let receipts = &shared.state.pending.receipts;
+    let receipts = &shared.replica.state.pending.receipts;
     loop {
         // What was abandoned may be wanted by others.
         if !receipts.changed().await {
@@ -118,7 +118,7 @@ pub(crate) async fn settle_receipts(shared: Arc<Requests>, submissions: mpsc::Se
         }
         while let Some(settling) = receipts.begin(Duration::ZERO) {
             let (requests, deadline) =
-                (vec![settling.request()], Instant::now() + shared.config.request_timeout);
+                (vec![settling.request()], Instant::now() + shared.replica.config.request_timeout);
             match submit(&shared, &submissions, requests, deadline).await {
                 Ok(_) => settling.done(),
                 Err(Error::Stopped) => return,

@@ -32,7 +32,7 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     let mut count = 0u32;
     loop {
         looks.tick().await;
-        if !shared.is_leader() {
+        if !shared.replica.is_leader() {
             count = 0;
             continue;
         }
@@ -69,12 +69,12 @@ impl Requests {
     /// Sees to it that the log has Unix time as the wall clock has it now, if this node leads. Costs a look at the clocks, and
     /// an entry when one was set.
     pub(crate) async fn settle_unix_time(&self) {
-        if self.state.time.news() == News::None || !self.is_leader() {
+        if self.replica.state.time.news() == News::None || !self.replica.is_leader() {
             return;
         }
         // One for all who see it, so that whatever waits here is stamped behind the entry.
-        let _turn = self.state.time.turn.lock().await;
-        match self.state.time.news() {
+        let _turn = self.replica.state.time.turn.lock().await;
+        match self.replica.state.time.news() {
             News::None => {}
             News::Moved(offset) => self.tell_unix_time(offset).await,
             News::Doubtful(own) => self.agree_on_unix_time(own).await,
@@ -83,17 +83,17 @@ impl Requests {
 
     /// Asks the voters whether this leader's wall clock is right.
     async fn compare_clocks(&self) {
-        let _turn = self.state.time.turn.lock().await;
-        if let Some(own) = self.state.time.measured() {
+        let _turn = self.replica.state.time.turn.lock().await;
+        if let Some(own) = self.replica.state.time.measured() {
             self.agree_on_unix_time(own).await;
         }
     }
 
     async fn agree_on_unix_time(&self, own: UnixOffset) {
         let others = self.clocks_of_voters().await;
-        let held = self.state.with(crate::keyspace::Keyspace::offset);
+        let held = self.replica.state.with(crate::keyspace::Keyspace::offset);
         let agreed = chosen(own, held, &others);
-        if self.state.time.agree(own, agreed) {
+        if self.replica.state.time.agree(own, agreed) {
             let off = own.distance(agreed);
             tracing::warn!(
                 ?off,
@@ -113,20 +113,21 @@ impl Requests {
 
     /// What the wall clocks of the other voters say against the cluster's time, as far as they answer.
     async fn clocks_of_voters(&self) -> Vec<UnixOffset> {
-        let others = self.voters().into_iter().filter(|id| *id != self.node);
+        let others = self.replica.voters().into_iter().filter(|id| *id != self.replica.node);
         join_all(others.map(|id| self.clock_of(id))).await.into_iter().flatten().collect()
     }
 
     async fn clock_of(&self, voter: NodeId) -> Option<UnixOffset> {
-        let peer = self.links.peer(voter, &self.placement_of(voter)?);
-        let asked = self.state.time.now();
+        let peer = self.replica.links.peer(voter, &self.observers.placement_of(voter)?);
+        let asked = self.replica.state.time.now();
         let told = self
+            .replica
             .links
-            .call(&peer, &Call::Clock, ANSWER_MAX + self.links.peers.round_trip(voter))
+            .call(&peer, &Call::Clock, ANSWER_MAX + self.replica.links.peers.round_trip(voter))
             .await
             .ok()?;
         let Answer::Clock { unix } = told else { return None };
-        let passed = self.state.time.now().since(asked);
+        let passed = self.replica.state.time.now().since(asked);
         Some(UnixOffset::between(unix, asked.saturating_add(passed / 2)))
     }
 }

@@ -85,18 +85,18 @@ impl Writer {
 
     /// Runs until the node is dropped.
     pub(crate) async fn run(mut self) {
-        self.shared.state.pending.begin_session(self.shared.draw());
+        self.shared.replica.state.pending.begin_session(self.shared.replica.draw());
         let mut ticks = tokio::time::interval(TICK);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut calm = beat::every(CALM);
         let shared = Arc::clone(&self.shared);
         let mut incoming = Vec::new();
-        let mut leaders = Some(shared.raft().server_metrics());
+        let mut leaders = Some(shared.replica.raft().server_metrics());
         loop {
-            let room = shared.config.queue_max.saturating_sub(self.held.len());
+            let room = shared.replica.config.queue_max.saturating_sub(self.held.len());
             let is_calm = self.is_calm();
             tokio::select! {
-                () = shared.state.pending.changed.notified() => self.retry = RETRY,
+                () = shared.replica.state.pending.changed.notified() => self.retry = RETRY,
                 goes_on = another(&mut leaders) => {
                     if !goes_on {
                         // The next tick asks the engine that has taken this one's place.
@@ -106,7 +106,7 @@ impl Writer {
                     self.look_after();
                 }
                 refused_from = end_of(&mut self.way) => {
-                    shared.state.pending.end_way(refused_from);
+                    shared.replica.state.pending.end_way(refused_from);
                     self.way = None;
                     // A tick seeks a leader again: an immediate retry would spin while there is none.
                     ticks.reset_after(self.retry);
@@ -122,7 +122,7 @@ impl Writer {
                 () = until(self.linger_until) => {}
                 _ = tick(&mut ticks, &mut calm, is_calm) => {
                     if leaders.is_none() {
-                        leaders = Some(shared.raft().server_metrics());
+                        leaders = Some(shared.replica.raft().server_metrics());
                     }
                     self.look_after();
                 }
@@ -134,9 +134,9 @@ impl Writer {
 
     /// Under load, lets all callers run that are ready, so that they share an entry. The runtime runs this task right after the first.
     async fn gather(&mut self) {
-        let under_way = self.shared.state.pending.len();
+        let under_way = self.shared.replica.state.pending.len();
         let is_busy = under_way > 0 || self.was_shared;
-        let config = &self.shared.config;
+        let config = &self.shared.replica.config;
         if is_busy && !self.held.is_empty() && under_way < config.batches_in_flight_max {
             tokio::task::yield_now().await;
             while self.held.len() < config.queue_max
@@ -149,13 +149,13 @@ impl Writer {
 
     /// Tells whether nobody waits for anything, and all is there for the next who comes.
     fn is_calm(&self) -> bool {
-        self.way.is_some() && self.held.is_empty() && self.shared.state.pending.is_idle()
+        self.way.is_some() && self.held.is_empty() && self.shared.replica.state.pending.is_idle()
     }
 
     /// Sees to it that there is a session and a way to the present leader, and that nobody waits beyond his deadline.
     fn look_after(&mut self) {
         let shared = Arc::clone(&self.shared);
-        let pending = &shared.state.pending;
+        let pending = &shared.replica.state.pending;
         let now = Instant::now();
         pending.expire(now);
         let is_late = |submission: &Submission| submission.deadline <= now;
@@ -172,9 +172,9 @@ impl Writer {
         if pending.is_session_lost() {
             tracing::warn!("this node's session has ended; opening another");
             self.end_way();
-            pending.begin_session(shared.draw());
+            pending.begin_session(shared.replica.draw());
         }
-        let Some((leader, placement)) = shared.leader() else {
+        let Some((leader, placement)) = shared.observers.leader() else {
             return;
         };
         if pending.session().is_none() {
@@ -192,13 +192,13 @@ impl Writer {
 
     fn end_way(&mut self) {
         if self.way.take().is_some() {
-            self.shared.state.pending.end_way(None);
+            self.shared.replica.state.pending.end_way(None);
         }
     }
 
     fn open_session(&mut self, leader: NodeId, placement: &Placement) {
         // One that is open at the leader comes with the log.
-        let pending = &self.shared.state.pending;
+        let pending = &self.shared.replica.state.pending;
         if pending.known_session().is_some() || pending.is_retired() {
             return;
         }
@@ -206,21 +206,21 @@ impl Writer {
             return;
         }
         let shared = Arc::clone(&self.shared);
-        let peer = shared.links.peer(leader, placement);
-        let nonce = shared.state.pending.nonce();
+        let peer = shared.replica.links.peer(leader, placement);
+        let nonce = shared.replica.state.pending.nonce();
         self.opening = Some(tokio::spawn(async move {
-            let (node, placement) = (shared.node, shared.placement.clone());
+            let (node, placement) = (shared.replica.node, shared.replica.placement.clone());
             let opened = if leader == node {
                 shared.open_session(nonce, node, placement).await
             } else {
                 let call = Call::Open { nonce, node, placement };
-                match shared.links.call(&peer, &call, OPEN_MAX).await {
+                match shared.replica.links.call(&peer, &call, OPEN_MAX).await {
                     Ok(answer) => answer,
                     Err(error) => Answer::Refused { reason: error.to_string() },
                 }
             };
             if let Answer::Opened { session } = opened {
-                shared.state.pending.announce_session(nonce, session);
+                shared.replica.state.pending.announce_session(nonce, session);
             } else {
                 tracing::debug!(?opened, "no session yet");
             }
@@ -230,7 +230,7 @@ impl Writer {
     /// Makes batches of what is held, as far as there is a way and room on it.
     fn send(&mut self) {
         let shared = Arc::clone(&self.shared);
-        let (pending, config) = (&shared.state.pending, &shared.config);
+        let (pending, config) = (&shared.replica.state.pending, &shared.replica.config);
         if pending.take_resend() {
             self.send_all(pending.all());
         }
@@ -257,7 +257,8 @@ impl Writer {
 
     /// Tells whether several callers are under way, and what is held would be a small batch.
     fn gains_by_waiting(&self) -> bool {
-        let (under_way, config) = (self.shared.state.pending.len(), &self.shared.config);
+        let (under_way, config) =
+            (self.shared.replica.state.pending.len(), &self.shared.replica.config);
         let first = self.held.iter().take(ENOUGH);
         let requests: usize = first.clone().map(|held| held.requests.len()).sum();
         let bytes: u64 = first.map(|held| held.bytes as u64).sum();
@@ -267,13 +268,13 @@ impl Writer {
     }
 
     fn next_batch(&mut self) -> Vec<Submission> {
-        let config = &self.shared.config;
+        let config = &self.shared.replica.config;
         let bytes_max = usize::try_from(config.batch_bytes_max.as_u64()).unwrap_or(usize::MAX);
         let (mut requests, mut bytes, mut batch) = (0usize, 0usize, Vec::new());
         let mut effort = 0usize;
         while let Some(next) = self.held.pop_front_if(|next| {
             // What is much work together would keep others from reading.
-            effort = effort.saturating_add(self.shared.state.efforts(&next.requests));
+            effort = effort.saturating_add(self.shared.replica.state.efforts(&next.requests));
             let fits = requests.saturating_add(next.requests.len()) <= config.batch_requests_max
                 && bytes.saturating_add(next.bytes) <= bytes_max
                 && effort < LONG;
@@ -323,13 +324,13 @@ async fn end_of(way: &mut Option<Way>) -> Option<u64> {
 }
 
 fn open_way(shared: &Arc<Requests>, leader: NodeId, placement: &Placement) -> Way {
-    let least = shared.state.pending.len();
-    let most = shared.config.batches_in_flight_max.max(least).saturating_mul(2).max(1);
+    let least = shared.replica.state.pending.len();
+    let most = shared.replica.config.batches_in_flight_max.max(least).saturating_mul(2).max(1);
     let (outbox, mut inbox) = mpsc::channel(most);
     let shared = Arc::clone(shared);
-    let peer = shared.links.peer(leader, placement);
+    let peer = shared.replica.links.peer(leader, placement);
     let end = tokio::spawn(async move {
-        if leader == shared.node {
+        if leader == shared.replica.node {
             propose::run(&shared, &mut inbox).await
         } else {
             forward(&shared, &peer, &mut inbox).await
@@ -344,8 +345,8 @@ async fn forward(
     peer: &Peer,
     inbox: &mut mpsc::Receiver<Forwarded>,
 ) -> Option<u64> {
-    let purpose = shared.links.purpose(Class::Forward);
-    let opened = shared.links.transport.open(peer, purpose).await;
+    let purpose = shared.replica.links.purpose(Class::Forward);
+    let opened = shared.replica.links.transport.open(peer, purpose).await;
     let Ok((mut sender, mut receiver, _)) = opened else {
         // Nothing has left: all of it is refused.
         return Some(0);

@@ -44,12 +44,12 @@ const RENEW: Duration = Duration::from_secs(3600);
 
 /// Takes the word of another node that the process of a session is dead.
 pub(crate) async fn take(shared: &Survival, session: SessionId, is_durable: bool) -> Answer {
-    if !shared.is_leader() {
-        return Answer::NotLeader { leader: shared.leader() };
+    if !shared.replica.is_leader() {
+        return Answer::NotLeader { leader: shared.observers.leader() };
     }
     // Release 0.2.0 takes any old lock file for a proof.
-    let is_doubtful = is_durable && shared.state.with(Keyspace::level) < Level::V0_3;
-    if let Some(node) = shared.state.node_of(session).filter(|_| is_doubtful)
+    let is_doubtful = is_durable && shared.replica.state.with(Keyspace::level) < Level::V0_3;
+    if let Some(node) = shared.replica.state.node_of(session).filter(|_| is_doubtful)
         && moved::answers(shared, node).await
     {
         return Answer::Refused { reason: format!("node {node} answers") };
@@ -59,16 +59,17 @@ pub(crate) async fn take(shared: &Survival, session: SessionId, is_durable: bool
 }
 
 async fn end(shared: &Survival, session: SessionId, is_durable: bool) {
-    let node = shared.state.with(|keyspace| keyspace.sessions().get(&session).map(|s| s.node));
-    let Some(node) = node.filter(|node| *node != shared.node) else {
+    let node =
+        shared.replica.state.with(|keyspace| keyspace.sessions().get(&session).map(|s| s.node));
+    let Some(node) = node.filter(|node| *node != shared.replica.node) else {
         return;
     };
     if !is_durable {
-        shared.memory.note_gone(node);
+        shared.voters.memory.note_gone(node);
     }
     tracing::warn!(%session, %node, "ending the session of a process that is proven dead");
     // Without a quorum it is not answered; then it is proposed again later.
-    let _late = timeout(AGAIN, shared.propose(Action::Expire { session })).await;
+    let _late = timeout(AGAIN, shared.requests.propose(Action::Expire { session })).await;
 }
 
 /// When the locks are looked at.
@@ -100,7 +101,7 @@ impl Pace {
 
 /// Waits until this node has another vote. An engine that has stopped tells of none.
 async fn other_vote(shared: &Survival, vote: Option<Vote>) {
-    let mut metrics = shared.raft().server_metrics();
+    let mut metrics = shared.replica.raft().server_metrics();
     while Some(metrics.borrow_watched().vote) == vote {
         if metrics.changed().await.is_err() {
             std::future::pending::<()>().await;
@@ -110,7 +111,7 @@ async fn other_vote(shared: &Survival, vote: Option<Vote>) {
 
 /// The vote of this node, and the leader that it names.
 fn leadership(shared: &Survival) -> (Vote, Option<NodeId>) {
-    let metrics = shared.raft().server_metrics();
+    let metrics = shared.replica.raft().server_metrics();
     let metrics = metrics.borrow_watched();
     (metrics.vote, metrics.current_leader)
 }
@@ -121,7 +122,7 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 }
 
 async fn end_sessions(shared: Arc<Survival>) {
-    let (locks, sessions) = (shared.links.host.watch(), shared.state.sessions());
+    let (locks, sessions) = (shared.replica.links.host.watch(), shared.replica.state.sessions());
     let mut pace = Pace { locks, sessions, alert: Instant::now() };
     let mut is_anybody_dead = false;
     let mut told: BTreeMap<SessionId, (NodeId, Instant)> = BTreeMap::new();
@@ -133,15 +134,15 @@ async fn end_sessions(shared: Arc<Survival>) {
         pace.next(&shared, last_vote, is_anybody_dead).await;
         // In this order: whoever holds the lock is then the process that won this vote, or a later one.
         let (vote, leader) = leadership(&shared);
-        if leader.is_some_and(|id| shared.links.host.evidence(id) == Evidence::Alive) {
+        if leader.is_some_and(|id| shared.replica.links.host.evidence(id) == Evidence::Alive) {
             led_here = Some(vote);
         }
         last_vote = Some(vote);
         if renewed.elapsed() > RENEW {
             renewed = Instant::now();
-            shared.links.host.renew();
+            shared.replica.links.host.renew();
         }
-        let open = shared.state.sessions().borrow().clone();
+        let open = shared.replica.state.sessions().borrow().clone();
         told.retain(|session, (_, at)| open.contains_key(session) && at.elapsed() < AGAIN);
         let dead = look(&shared, &open, &mut seen_alive);
         is_anybody_dead = !dead.is_empty();
@@ -153,16 +154,19 @@ async fn end_sessions(shared: Arc<Survival>) {
         });
         succeed(&shared, &dead, led_here, &mut tried).await;
         for (session, _, is_durable) in dead {
-            let is_leader = shared.is_leader();
-            let leader =
-                if is_leader { Some(shared.node) } else { shared.leader().map(|(id, _)| id) };
+            let is_leader = shared.replica.is_leader();
+            let leader = if is_leader {
+                Some(shared.replica.node)
+            } else {
+                shared.observers.leader().map(|(id, _)| id)
+            };
             // A leader that was elected since, as after the death of the last one, hears of it at once.
             let Some(leader) =
                 leader.filter(|id| told.get(&session).is_none_or(|(to, _)| to != id))
             else {
                 continue;
             };
-            if is_leader && !shared.is_led() {
+            if is_leader && !shared.observers.is_led() {
                 continue;
             }
             told.insert(session, (leader, Instant::now()));
@@ -184,8 +188,8 @@ fn look(
 ) -> Vec<(SessionId, NodeId, bool)> {
     seen_alive.retain(|session| open.contains_key(session));
     let mut dead = Vec::new();
-    for (session, peer) in open.iter().filter(|(_, peer)| peer.node != shared.node) {
-        match shared.links.host.evidence(peer.node) {
+    for (session, peer) in open.iter().filter(|(_, peer)| peer.node != shared.replica.node) {
+        match shared.replica.links.host.evidence(peer.node) {
             Evidence::Alive => {
                 seen_alive.insert(*session);
             }
@@ -212,18 +216,19 @@ async fn succeed(
     tried: &mut Option<(Vote, NodeId, Instant)>,
 ) {
     let is_dead = |id: &NodeId| dead.iter().any(|(_, node, _)| node == id);
-    let raft = shared.raft();
+    let raft = shared.replica.raft();
     let (vote, leader) = leadership(shared);
     let is_leader_dead = dead.iter().any(|(_, node, is_durable)| {
         Some(*node) == leader && (!is_durable || led_here == Some(vote))
     });
-    let voters = shared.voters();
+    let voters = shared.replica.voters();
     let is_majority_alive = voters.iter().filter(|id| !is_dead(id)).count() > voters.len() / 2;
-    let lives_here =
-        |id: &NodeId| *id == shared.node || shared.links.host.evidence(*id) == Evidence::Alive;
+    let lives_here = |id: &NodeId| {
+        *id == shared.replica.node || shared.replica.links.host.evidence(*id) == Evidence::Alive
+    };
     let is_due = is_leader_dead
         && is_majority_alive
-        && voters.iter().find(|id| lives_here(id)) == Some(&shared.node);
+        && voters.iter().find(|id| lives_here(id)) == Some(&shared.replica.node);
     if !is_due {
         return;
     }
@@ -231,43 +236,44 @@ async fn succeed(
     let first = tried.filter(|(of, heir, _)| (*of, *heir) == (vote, most));
     let (.., since) = *tried.insert(first.unwrap_or((vote, most, Instant::now())));
     // Another that does not stand, as when its disk hangs, is not waited for.
-    let heir = if since.elapsed() < HEIR_MAX { most } else { shared.node };
+    let heir = if since.elapsed() < HEIR_MAX { most } else { shared.replica.node };
     tracing::info!(?leader, %heir, "the leader is proven dead: having a voter stand for election");
     let handed_over = TransferLeaderRequest::new(vote, heir, None);
-    if heir == shared.node {
+    if heir == shared.replica.node {
         // A stopped engine is reported where it stops.
         let _stopped = raft.handle_transfer_leader(handed_over).await;
-    } else if let Some(placement) = shared.placement_of(heir) {
-        let peer = shared.links.peer(heir, &placement);
+    } else if let Some(placement) = shared.observers.placement_of(heir) {
+        let peer = shared.replica.links.peer(heir, &placement);
         // It is handed over again as long as nothing comes of it.
-        let _late = shared.links.call(&peer, &Call::TransferLeader(handed_over), TELL_MAX).await;
+        let _late =
+            shared.replica.links.call(&peer, &Call::TransferLeader(handed_over), TELL_MAX).await;
     }
 }
 
 /// The voter with most in its log, this one before others that have as much.
 async fn furthest(shared: &Survival, voters: impl Iterator<Item = NodeId>) -> NodeId {
     let last_of = async |voter: NodeId| {
-        let peer = shared.links.peer(voter, &shared.placement_of(voter)?);
-        let told = shared.links.call(&peer, &Call::Survey, TELL_MAX).await.ok()?;
+        let peer = shared.replica.links.peer(voter, &shared.observers.placement_of(voter)?);
+        let told = shared.replica.links.call(&peer, &Call::Survey, TELL_MAX).await.ok()?;
         let Answer::Surveyed { last, .. } = told else { return None };
         Some((last, voter))
     };
-    let told = join_all(voters.filter(|id| *id != shared.node).map(last_of)).await;
-    let own = shared.last_log_id().await;
+    let told = join_all(voters.filter(|id| *id != shared.replica.node).map(last_of)).await;
+    let own = shared.replica.last_log_id().await;
     let most = told.into_iter().flatten().filter(|(last, _)| *last > own).max();
-    most.map_or(shared.node, |(_, voter)| voter)
+    most.map_or(shared.replica.node, |(_, voter)| voter)
 }
 
 async fn tell(shared: &Survival, session: SessionId, is_durable: bool) {
-    let Some((leader, placement)) = shared.leader() else {
+    let Some((leader, placement)) = shared.observers.leader() else {
         return;
     };
     // One on this host looks for itself.
-    if shared.links.host.evidence(leader) != Evidence::Unknown {
+    if shared.replica.links.host.evidence(leader) != Evidence::Unknown {
         return;
     }
-    let peer = shared.links.peer(leader, &placement);
+    let peer = shared.replica.links.peer(leader, &placement);
     let call = Call::Dead { session, is_durable };
     // It is told again while the session is open.
-    let _answer = shared.links.call(&peer, &call, AGAIN).await;
+    let _answer = shared.replica.links.call(&peer, &call, AGAIN).await;
 }

@@ -32,11 +32,11 @@ pub struct Expect {
 
 /// Forms a cluster of this node alone.
 pub(crate) async fn form_alone(shared: &Survival) -> Result<(), Error> {
-    if shared.is_formed() {
+    if shared.replica.is_formed() {
         return Ok(());
     }
     let formation = shared.new_formation();
-    let members = BTreeMap::from([(shared.node, shared.placement.clone())]);
+    let members = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
     initialize(shared, formation, members).await
 }
 
@@ -45,11 +45,16 @@ async fn initialize(
     formation: FormationId,
     members: BTreeMap<NodeId, Placement>,
 ) -> Result<(), Error> {
-    let own = *shared.state.followed.borrow();
-    shared.enter(formation, own);
-    shared.features.found();
+    let own = *shared.replica.state.followed.borrow();
+    shared.replica.enter(formation, own);
+    shared.requests.features.found();
     let count = members.len();
-    shared.raft().initialize(members).await.map_err(|error| Error::Fatal(error.to_string()))?;
+    shared
+        .replica
+        .raft()
+        .initialize(members)
+        .await
+        .map_err(|error| Error::Fatal(error.to_string()))?;
     tracing::info!(%formation, voters = count, "formed a cluster");
     Ok(())
 }
@@ -62,10 +67,10 @@ pub(crate) async fn begin_with(
 ) -> Result<(), Error> {
     // No log has opened a session before index 2: this is the file of a Redis.
     if index <= 1 {
-        shared.features.found();
+        shared.requests.features.found();
     }
-    shared.rebase(Basis::given(shared.node, index, keyspace), formation).await?;
-    shared.tell_terms();
+    shared.rebase(Basis::given(shared.replica.node, index, keyspace), formation).await?;
+    shared.replica.tell_terms();
     tracing::info!(%formation, index, "formed a cluster with the state of a backup");
     Ok(())
 }
@@ -77,14 +82,14 @@ pub(crate) async fn found(
     others: &[Candidate],
     stored: impl Future<Output = Result<Option<(u64, Keyspace)>, Error>>,
 ) -> Result<(), Error> {
-    let is_free = shared.first_promise.holder().is_none_or(|holder| holder == shared.node);
-    if !is_free || shared.is_formed() {
+    let is_free = shared.first_promise.holder().is_none_or(|holder| holder == shared.replica.node);
+    if !is_free || shared.replica.is_formed() {
         return Ok(());
     }
-    let own = BTreeMap::from([(shared.node, shared.placement.clone())]);
+    let own = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
     let Some(formation) = gather_promises(shared, others, &own).await else { return Ok(()) };
-    let state = if shared.state.awaited_snapshot().is_some() {
-        let mut keyspace = shared.state.with(Keyspace::fork);
+    let state = if shared.replica.state.awaited_snapshot().is_some() {
+        let mut keyspace = shared.replica.state.with(Keyspace::fork);
         // The next sessions get higher numbers than these.
         let index = keyspace.sessions().keys().last().map_or(2, |last| last.0.max(2));
         keyspace.end_all_sessions();
@@ -114,11 +119,11 @@ pub struct Candidate {
 /// One step towards being in a cluster, to be taken every few hundred milliseconds until it is a member.
 pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option<Expect>) {
     meet(shared, others);
-    if shared.is_member() {
+    if shared.replica.is_member() {
         return;
     }
     // Nodes of an older epoch may not have noticed yet that the cluster went on; there is no way back to them.
-    let own = shared.links.formation();
+    let own = shared.replica.links.formation();
     let formed = others.iter().filter_map(|other| other.formation);
     let is_open = |it: FormationId| it == own || !own.succeeds(it) && !shared.splits.has_left(it);
     let formed = formed.filter(|formation| is_open(*formation));
@@ -135,11 +140,11 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
         .iter()
         .filter(|other| other.is_forming)
         .map(|other| (other.node, other.placement.clone()))
-        .chain([(shared.node, shared.placement.clone())])
+        .chain([(shared.replica.node, shared.replica.placement.clone())])
         .collect();
-    let is_first = waiting.keys().next() == Some(&shared.node);
-    let is_free = shared.first_promise.holder().is_none_or(|holder| holder == shared.node);
-    if waiting.len() >= expect.nodes && is_first && is_free && !shared.is_formed() {
+    let is_first = waiting.keys().next() == Some(&shared.replica.node);
+    let is_free = shared.first_promise.holder().is_none_or(|holder| holder == shared.replica.node);
+    if waiting.len() >= expect.nodes && is_first && is_free && !shared.replica.is_formed() {
         let members: BTreeMap<_, _> = waiting.into_iter().take(expect.nodes.max(1)).collect();
         let Some(formation) = gather_promises(shared, others, &members).await else { return };
         let voters = members.into_iter().take(expect.voters.max(1)).collect();
@@ -155,18 +160,19 @@ async fn gather_promises(
     others: &[Candidate],
     needed: &BTreeMap<NodeId, Placement>,
 ) -> Option<FormationId> {
-    let (initiator, formation) = (shared.node, shared.new_formation());
-    if !matches!(shared.first_promise.promise(shared, initiator, formation), Answer::Done) {
+    let (initiator, formation) = (shared.replica.node, shared.new_formation());
+    if !matches!(shared.first_promise.promise(&shared.replica, initiator, formation), Answer::Done)
+    {
         return None;
     }
     let ask = async |other: &Candidate| {
-        let peer = shared.links.peer(other.node, &other.placement);
-        let settings = Box::new(*shared.state.followed.borrow());
+        let peer = shared.replica.links.peer(other.node, &other.placement);
+        let settings = Box::new(*shared.replica.state.followed.borrow());
         let call = Call::Found { initiator, formation, settings };
-        let mut answer = shared.links.call_unformed(&peer, &call, CALL_MAX).await;
-        if !shared.links.knows_levels(&peer) {
+        let mut answer = shared.replica.links.call_unformed(&peer, &call, CALL_MAX).await;
+        if !shared.replica.links.knows_levels(&peer) {
             let call = Call::Promise { initiator, formation };
-            answer = shared.links.call_unformed(&peer, &call, CALL_MAX).await;
+            answer = shared.replica.links.call_unformed(&peer, &call, CALL_MAX).await;
         }
         // One that cannot be reached from here must not keep the fleet from starting.
         answer.map_or(!needed.contains_key(&other.node), |it| matches!(it, Answer::Done))
@@ -177,42 +183,42 @@ async fn gather_promises(
     tracing::info!(%formation, "not everybody promised; trying again");
     let withdraw = async |other: &Candidate| {
         let (peer, call) =
-            (shared.links.peer(other.node, &other.placement), Call::Withdraw { formation });
-        shared.links.call_unformed(&peer, &call, CALL_MAX).await.is_ok()
+            (shared.replica.links.peer(other.node, &other.placement), Call::Withdraw { formation });
+        shared.replica.links.call_unformed(&peer, &call, CALL_MAX).await.is_ok()
     };
     join_all(others.iter().map(withdraw)).await;
-    shared.first_promise.withdraw(shared, formation);
+    shared.first_promise.withdraw(&shared.replica, formation);
     // Two founders that have refused each other must not meet again at once.
-    tokio::time::sleep(Duration::from_millis(shared.draw() % 300)).await;
+    tokio::time::sleep(Duration::from_millis(shared.replica.draw() % 300)).await;
     None
 }
 
 /// Takes the formation of a cluster that there is, so that this node follows it; see `follow`.
 async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
     // `split` sees to a node that has a log.
-    if shared.is_formed() || shared.links.is_formation(formation) {
+    if shared.replica.is_formed() || shared.replica.links.is_formation(formation) {
         return;
     }
     let members = others.iter().filter(|other| other.formation == Some(formation));
     let members = members.take(ASKED_MAX).map(|other| (other.node, &other.placement));
-    let before = shared.links.formation();
+    let before = shared.replica.links.formation();
     let report = match members.clone().next().filter(|_| formation.has_branched()) {
         Some(member) => shared.probe(member, &[]).await,
         None => None,
     };
     // Its settings decide what the first entries of its log do.
-    if let Some(settings) = shared.ask_settings(members).await
-        && shared.links.formation() == before
-        && !shared.is_formed()
+    if let Some(settings) = shared.requests.ask_settings(members).await
+        && shared.replica.links.formation() == before
+        && !shared.replica.is_formed()
     {
         shared.splits.set_fork(report.and_then(|report| report.fork));
-        shared.enter(formation, settings);
+        shared.replica.enter(formation, settings);
     }
 }
 
 /// Lets `follow` know who else is in this node's formation.
 fn meet(shared: &Survival, others: &[Candidate]) {
-    let own = shared.links.formation();
+    let own = shared.replica.links.formation();
     let same = others.iter().filter(|other| own.is_some() && other.formation == Some(own));
-    shared.upstream.meet(same.map(|other| (other.node, other.placement.clone())));
+    shared.observers.upstream.meet(same.map(|other| (other.node, other.placement.clone())));
 }

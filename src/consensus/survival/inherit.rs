@@ -25,19 +25,21 @@ impl Basis {
 
 /// Gives the newest state that this node can get, and its epoch. An error says what keeps it from knowing that.
 pub(super) async fn newest(shared: &Survival) -> Result<(Basis, u64), String> {
-    let (epoch, applied) = (shared.links.formation().epoch, shared.state.applied_index());
-    let Some(recorder) = shared.state.recorder.get() else {
+    let (epoch, applied) =
+        (shared.replica.links.formation().epoch, shared.replica.state.applied_index());
+    let Some(recorder) = shared.replica.state.recorder.get() else {
         return Ok((Basis::Own, epoch));
     };
-    let rest = applied.saturating_add(1)..shared.log.last_index().max(applied).saturating_add(1);
-    let rest = shared.log.clone().try_get_log_entries(rest).await;
+    let rest =
+        applied.saturating_add(1)..shared.replica.log.last_index().max(applied).saturating_add(1);
+    let rest = shared.replica.log.clone().try_get_log_entries(rest).await;
     let rest = rest.map_err(|error| error.to_string())?;
     let payload = |entry: &LogEntry| match &entry.payload {
         EntryPayload::Normal(proposal) => Some(Arc::clone(&proposal.0)),
         EntryPayload::Blank | EntryPayload::Membership(_) => None,
     };
     let unapplied = rest.iter().map(|entry| (entry.index(), payload(entry))).collect();
-    let limits = shared.state.limits();
+    let limits = shared.replica.state.limits();
     Ok(match recorder.inherit(Reach { epoch, applied, limits, unapplied }).await? {
         Some(Inherited { epoch, index, keyspace }) => {
             tracing::warn!(
@@ -46,7 +48,7 @@ pub(super) async fn newest(shared: &Survival) -> Result<(Basis, u64), String> {
                 applied,
                 "continuing with the journal of a dead process, which is ahead of this node"
             );
-            (Basis::given(shared.node, index, keyspace), epoch)
+            (Basis::given(shared.replica.node, index, keyspace), epoch)
         }
         None => (Basis::Own, epoch),
     })

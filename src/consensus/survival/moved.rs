@@ -24,10 +24,10 @@ pub(super) async fn run(shared: &Survival) {
     let mut has_warned = false;
     loop {
         beat::next(LOOK).await;
-        let mut nodes: BTreeSet<NodeId> = shared.voters().into_iter().collect();
-        nodes.extend(shared.state.sessions().borrow().values().map(|peer| peer.node));
-        nodes.extend(shared.upstream.known());
-        let host = &shared.links.host;
+        let mut nodes: BTreeSet<NodeId> = shared.replica.voters().into_iter().collect();
+        nodes.extend(shared.replica.state.sessions().borrow().values().map(|peer| peer.node));
+        nodes.extend(shared.observers.upstream.known());
+        let host = &shared.replica.links.host;
         nodes.retain(|node| host.evidence(*node) == Evidence::Dead { is_durable: true });
         let ask = async |node: NodeId| answers(shared, node).await.then_some(node);
         for node in join_all(nodes.into_iter().map(ask)).await.into_iter().flatten() {
@@ -44,10 +44,10 @@ pub(super) async fn run(shared: &Survival) {
 
 /// Tells whether a process of `node` answers now.
 pub(super) async fn answers(shared: &Survival, node: NodeId) -> bool {
-    let Some(placement) = shared.placement_of(node) else {
+    let Some(placement) = shared.observers.placement_of(node) else {
         return false;
     };
-    let peer = shared.links.peer(node, &placement);
-    let answer = shared.links.call(&peer, &Call::Survey, ANSWER_MAX).await;
+    let peer = shared.replica.links.peer(node, &placement);
+    let answer = shared.replica.links.call(&peer, &Call::Survey, ANSWER_MAX).await;
     matches!(answer, Ok(Answer::Surveyed { .. }))
 }

@@ -50,26 +50,28 @@ impl Survival {
         about: &[(NodeId, Placement)],
         call_back: Option<SocketAddr>,
     ) -> Answer {
-        let about = about.iter().take(ABOUT_MAX).filter(|(node, _)| *node != self.node);
+        let about = about.iter().take(ABOUT_MAX).filter(|(node, _)| *node != self.replica.node);
         let dead = about.filter(|(node, placement)| self.proves_dead(*node, placement));
         let dead: Vec<_> = dead.map(|(node, _)| *node).collect();
         // Before the journals, which are looked for in it.
-        let formation = self.is_member().then(|| self.links.formation());
+        let formation = self.replica.is_member().then(|| self.replica.links.formation());
         let left = self.splits.last_left();
         let journal = if dead.is_empty() { None } else { self.left_behind().await };
         let has_called_back = match call_back {
-            Some(address) => self.links.transport.reach(address).await.is_ok_and(|it| it.is_some()),
+            Some(address) => {
+                self.replica.links.transport.reach(address).await.is_ok_and(|it| it.is_some())
+            }
             None => false,
         };
         let report = Report {
             formation,
             left,
-            keeps_journals: self.state.recorder.get().is_some(),
-            leader: self
-                .leader()
-                .filter(|_| self.is_led() && formation == Some(self.links.formation())),
+            keeps_journals: self.replica.state.recorder.get().is_some(),
+            leader: self.observers.leader().filter(|_| {
+                self.observers.is_led() && formation == Some(self.replica.links.formation())
+            }),
             is_current: self.is_current(),
-            may_vote: self.own.conduct.may_vote,
+            may_vote: self.replica.own.conduct.may_vote,
             is_pinned: self.is_pinned(),
             fork: self.splits.fork(),
             dead,
@@ -84,15 +86,15 @@ impl Survival {
 
     /// Tells whether this node has seen the end of another, or has a proof of it.
     pub(crate) fn proves_dead(&self, node: NodeId, placement: &Placement) -> bool {
-        let host = &self.links.host;
+        let host = &self.replica.links.host;
         host.evidence(node) == Evidence::Dead { is_durable: false }
             || self.proofs.is_dead(node)
-            || is_one_machine(&self.placement, placement) && host.was_of_other_boot(node)
+            || is_one_machine(&self.replica.placement, placement) && host.was_of_other_boot(node)
     }
 
     /// Where the newest journal of a dead process of this machine ends.
     pub(crate) async fn left_behind(&self) -> Option<(u64, u64)> {
-        self.state.recorder.get()?.left_behind().await
+        self.replica.state.recorder.get()?.left_behind().await
     }
 
     /// Asks one node; none if it does not answer, or is of release 0.2.0.
@@ -102,8 +104,8 @@ impl Survival {
         about: &[(NodeId, Placement)],
     ) -> Option<Report> {
         let call = Call::Probe { about: about.to_vec(), call_back: None };
-        let peer = self.links.peer(node, placement);
-        read(self.links.call_unformed(&peer, &call, ANSWER_MAX).await.ok()?)
+        let peer = self.replica.links.peer(node, placement);
+        read(self.replica.links.call_unformed(&peer, &call, ANSWER_MAX).await.ok()?)
     }
 }
 

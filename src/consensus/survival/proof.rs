@@ -83,16 +83,17 @@ async fn admit_lost_quorum(shared: &Survival) {
     let (mut was_unled, mut was_lost) = (false, false);
     loop {
         beat::next(LOOK).await;
-        let is_unled = shared.is_leader() && !shared.is_led();
+        let is_unled = shared.replica.is_leader() && !shared.observers.is_led();
         // A leader that was just elected has yet to be answered.
         let is_lost = std::mem::replace(&mut was_unled, is_unled) && is_unled;
         let is_news = std::mem::replace(&mut was_lost, is_lost) || is_lost;
-        let Some(vote) = shared.log.vote().filter(|_| is_news) else { continue };
-        let (call, membership) = (Call::Quorum { vote, is_lost }, shared.membership());
-        let others = membership.nodes().filter(|(node, _)| **node != shared.node);
+        let Some(vote) = shared.replica.log.vote().filter(|_| is_news) else { continue };
+        let (call, membership) = (Call::Quorum { vote, is_lost }, shared.replica.membership());
+        let others = membership.nodes().filter(|(node, _)| **node != shared.replica.node);
         let peers: Vec<_> =
-            others.map(|(node, placement)| shared.links.peer(*node, placement)).collect();
-        join_all(peers.iter().map(|peer| shared.links.call(peer, &call, LOOK - LOOK / 5))).await;
+            others.map(|(node, placement)| shared.replica.links.peer(*node, placement)).collect();
+        join_all(peers.iter().map(|peer| shared.replica.links.call(peer, &call, LOOK - LOOK / 5)))
+            .await;
     }
 }
 
@@ -100,7 +101,7 @@ async fn probe_while_unled(shared: &Survival) {
     let mut was_unled = false;
     loop {
         beat::next(LOOK).await;
-        let is_unled = shared.is_member() && !shared.is_led();
+        let is_unled = shared.replica.is_member() && !shared.observers.is_led();
         // An election is over before the second look.
         if std::mem::replace(&mut was_unled, is_unled) && is_unled {
             gather(shared).await;
@@ -109,15 +110,15 @@ async fn probe_while_unled(shared: &Survival) {
 }
 
 async fn gather(shared: &Survival) {
-    let (proofs, peers) = (&shared.proofs, &shared.links.peers);
-    let mut members = shared.members();
+    let (proofs, peers) = (&shared.proofs, &shared.replica.links.peers);
+    let mut members = shared.requests.members();
     let successor = *proofs.successor.lock();
-    members.extend(successor.and_then(|node| Some((node, shared.placement_of(node)?))));
+    members.extend(successor.and_then(|node| Some((node, shared.observers.placement_of(node)?))));
     proofs.dead.lock().retain(|node| members.contains_key(node));
     let living = shared.living.lock().clone();
     let is_missing =
-        |node: &NodeId| *node != shared.node && living.iter().all(|it| it.node != *node);
-    let is_here = |node: &NodeId| shared.links.host.evidence(*node) == Evidence::Alive;
+        |node: &NodeId| *node != shared.replica.node && living.iter().all(|it| it.node != *node);
+    let is_here = |node: &NodeId| shared.replica.links.host.evidence(*node) == Evidence::Alive;
     let about = members.into_iter().filter(|(node, _)| is_missing(node) && !is_here(node));
     let about: Vec<_> = about.take(ABOUT_MAX).collect();
     let replaced_by = |node: NodeId, placement: &Placement| {
@@ -128,7 +129,10 @@ async fn gather(shared: &Survival) {
     };
     let own = about.iter().filter(|(node, its)| shared.proves_dead(*node, its));
     let own: Vec<_> = own.map(|(node, _)| *node).collect();
-    proofs.dead.lock().extend(own.into_iter().chain(replaced_by(shared.node, &shared.placement)));
+    proofs
+        .dead
+        .lock()
+        .extend(own.into_iter().chain(replaced_by(shared.replica.node, &shared.replica.placement)));
     let mut asked: FuturesUnordered<_> = living
         .iter()
         .map(async |it| (it, shared.probe((it.node, &it.placement), &about).await))

@@ -39,7 +39,7 @@ impl Survival {
         let change = async || {
             let term = self.stop_engine().await;
             self.note_fork(formation);
-            self.splits.note_left(self.links.formation());
+            self.splits.note_left(self.replica.links.formation());
             self.begin_anew(term, basis, formation).await
         };
         self.replace(|_| true, change).await?;
@@ -59,14 +59,14 @@ impl Survival {
             // From here on nothing can be decided in the old formation.
             let term = self.stop_engine().await;
             // The other may lead, and answer reads on a lease that this node has just promised.
-            tokio::time::sleep_until(self.gate.close()).await;
+            tokio::time::sleep_until(self.replica.gate.close()).await;
             is_taken = self.has_all_of_two_in_log(other).await? && self.claim(other, formation);
             if is_taken {
-                self.splits.note_left(self.links.formation());
+                self.splits.note_left(self.replica.links.formation());
                 return self.begin_anew(term, Basis::Own, formation).await;
             }
             // The engine starts again on what it had.
-            self.links.set_formation(self.links.formation());
+            self.replica.links.set_formation(self.replica.links.formation());
             Ok(())
         };
         self.replace(|before| formation.follows(before), change).await?;
@@ -78,23 +78,27 @@ impl Survival {
 
     /// Starts the engine again on what it had, with the times in effect.
     pub(crate) async fn restart_engine(&self) -> Result<(), Error> {
-        let is_alone = self.voters() == [self.node].into();
+        let is_alone = self.replica.voters() == [self.replica.node].into();
         let change = async || {
             self.stop_engine().await;
-            self.gate.close();
-            self.state.stand.tell(|| Seen::Formation(self.links.formation()));
-            self.log.rest_at(self.state.position().0).await.map_err(|e| fatal(&e))
+            self.replica.gate.close();
+            self.replica.state.stand.tell(|| Seen::Formation(self.replica.links.formation()));
+            self.replica.log.rest_at(self.replica.state.position().0).await.map_err(|e| fatal(&e))
         };
-        self.replace(|_| !self.engines.timing().is_for_engine(&self.timing()), change).await?;
-        self.gate.hold(self.raft());
-        if is_alone && self.gate.is_open() {
+        self.replace(
+            |_| !self.replica.engines.timing().is_for_engine(&self.replica.timing()),
+            change,
+        )
+        .await?;
+        self.replica.gate.hold(self.replica.raft());
+        if is_alone && self.replica.gate.is_open() {
             self.elect_alone().await;
         }
         Ok(())
     }
 
     fn claim(&self, other: NodeId, next: FormationId) -> bool {
-        let claimed = self.links.host.claim(self.links.formation(), next, other);
+        let claimed = self.replica.links.host.claim(self.replica.links.formation(), next, other);
         claimed.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot claim to go on alone");
             false
@@ -103,15 +107,15 @@ impl Survival {
 
     /// Judges by the newest membership in the log, committed or not.
     async fn has_all_of_two_in_log(&self, other: NodeId) -> Result<bool, Error> {
-        let (applied, stored) = self.state.position();
+        let (applied, stored) = self.replica.state.position();
         let mut membership = stored.membership().clone();
         let mut next = applied.map_or(0, |id| id.index().saturating_add(1));
-        let mut log = self.log.clone();
+        let mut log = self.replica.log.clone();
         loop {
             let entries = log.try_get_log_entries(next..next.saturating_add(STEP)).await;
             let entries = entries.map_err(|e| fatal(&e))?;
             let Some(last) = entries.last() else {
-                return Ok(has_all_of_two(membership.get_joint_config(), self.node, other));
+                return Ok(has_all_of_two(membership.get_joint_config(), self.replica.node, other));
             };
             next = last.index().saturating_add(1);
             for entry in &entries {
@@ -124,7 +128,7 @@ impl Survival {
 
     /// A group of one needs no time-out to elect itself; if this is lost, the time-out does it.
     async fn elect_alone(&self) {
-        let _lost = self.raft().trigger().elect(false).await;
+        let _lost = self.replica.raft().trigger().elect(false).await;
     }
 
     /// Begins the log of another formation behind all that this node has, and votes alone in it. There is no engine.
@@ -137,28 +141,28 @@ impl Survival {
         let last = match basis {
             Basis::Own => {
                 self.apply_rest().await?;
-                self.state.position().0
+                self.replica.state.position().0
             }
             // The rest of the log is dropped, so nobody may hear that it took effect.
             Basis::Given { last, keyspace } => {
-                self.state.forget_position();
+                self.replica.state.forget_position();
                 let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
-                self.state.install(&meta, *keyspace);
+                self.replica.state.install(&meta, *keyspace);
                 Some(last)
             }
         };
         let last = last.ok_or_else(|| Error::Fatal("there is no state to go on from".into()))?;
         let own: BTreeMap<NodeId, Placement> =
-            BTreeMap::from([(self.node, self.placement.clone())]);
+            BTreeMap::from([(self.replica.node, self.replica.placement.clone())]);
         let membership = StoredMembership::new(Some(last), Membership::from(own));
-        self.state.advance(last, Some(membership));
+        self.replica.state.advance(last, Some(membership));
         // What the log did must be durable elsewhere before the log goes.
-        let (meta, snapshot) = self.state.snapshot();
-        let saved = self.snapshots.save(meta, formation, Arc::new(snapshot)).await;
+        let (meta, snapshot) = self.replica.state.snapshot();
+        let saved = self.replica.snapshots.save(meta, formation, Arc::new(snapshot)).await;
         saved.map_err(|e| fatal(&e))?;
-        let vote = Vote::new(term.saturating_add(1), self.node);
-        self.log.start_over(last, vote, formation).await.map_err(|e| fatal(&e))?;
-        self.links.set_formation(formation);
+        let vote = Vote::new(term.saturating_add(1), self.replica.node);
+        self.replica.log.start_over(last, vote, formation).await.map_err(|e| fatal(&e))?;
+        self.replica.links.set_formation(formation);
         Ok(())
     }
 
@@ -168,7 +172,7 @@ impl Survival {
             self.stop_engine().await;
             self.note_fork(formation);
             self.forget_formation(0);
-            self.links.set_formation(formation);
+            self.replica.links.set_formation(formation);
             Ok(())
         };
         // Several tell of it at once; what this node has got of it since stays.
@@ -189,22 +193,22 @@ impl Survival {
             // This node may have promised a lease to the leader that it leaves. It votes there no more, so that holds.
             self.bring_along(formation, fork);
             self.forget_formation(index);
-            self.state.time.forget();
-            self.upstream.forget_known();
-            self.enter_from(formation, settings, index);
+            self.replica.state.time.forget();
+            self.observers.upstream.forget_known();
+            self.replica.enter_from(formation, settings, index);
             is_done = true;
             Ok(())
         };
-        self.replace(|now| now == before && !self.log.is_durable(), change).await?;
+        self.replace(|now| now == before && !self.replica.log.is_durable(), change).await?;
         Ok(is_done)
     }
 
     /// Empties the log, and waits for a snapshot that stands at `index` or later. There is no engine.
     fn forget_formation(&self, index: u64) {
-        self.splits.note_left(self.links.formation());
-        self.state.await_snapshot(index);
-        self.log.clear();
-        self.state.forget_position();
+        self.splits.note_left(self.replica.links.formation());
+        self.replica.state.await_snapshot(index);
+        self.replica.log.clear();
+        self.replica.state.forget_position();
         self.first_promise.forget();
     }
 
@@ -215,27 +219,35 @@ impl Survival {
         is_due: impl FnOnce(FormationId) -> bool,
         change: impl AsyncFnOnce() -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut turn = self.engines.turn.lock().await;
-        if !is_due(self.links.formation()) {
+        let mut turn = self.replica.engines.turn.lock().await;
+        if !is_due(self.replica.links.formation()) {
             return Ok(());
         }
-        self.engines.phase.send_replace(Phase::Changing);
+        self.replica.engines.phase.send_replace(Phase::Changing);
         let replaced = async {
             change().await?;
-            self.followers.forget(self.state.applied_index());
-            let engines = &self.engines;
-            engines.start(self.node, &self.links, &self.log, &self.snapshots, &self.state).await
+            self.observers.followers.forget(self.replica.state.applied_index());
+            let engines = &self.replica.engines;
+            engines
+                .start(
+                    self.replica.node,
+                    &self.replica.links,
+                    &self.replica.log,
+                    &self.replica.snapshots,
+                    &self.replica.state,
+                )
+                .await
         };
         match replaced.await {
             Ok(raft) => {
-                *self.engine.write() = raft;
+                *self.replica.engine.write() = raft;
                 *turn = turn.saturating_add(1);
-                self.engines.phase.send_replace(Phase::Running(*turn));
-                self.state.pending.changed.notify_one();
+                self.replica.engines.phase.send_replace(Phase::Running(*turn));
+                self.replica.state.pending.changed.notify_one();
                 Ok(())
             }
             Err(error) => {
-                self.engines.phase.send_replace(Phase::Failed(error.to_string()));
+                self.replica.engines.phase.send_replace(Phase::Failed(error.to_string()));
                 Err(error)
             }
         }
@@ -244,30 +256,30 @@ impl Survival {
     /// Stops the engine; afterwards nothing of it reaches the state. Gives its term.
     async fn stop_engine(&self) -> u64 {
         use openraft::async_runtime::watch::WatchReceiver;
-        let raft = self.raft();
+        let raft = self.replica.raft();
         if let Err(error) = raft.shutdown().await {
             tracing::warn!(%error, "the engine did not stop cleanly");
         }
-        self.engines.gate.lock().close();
-        self.state.long.give_up();
-        self.state.stand.tell(|| Seen::EngineStopped);
+        self.replica.engines.gate.lock().close();
+        self.replica.state.long.give_up();
+        self.replica.state.stand.tell(|| Seen::EngineStopped);
         raft.metrics().borrow_watched().current_term
     }
 
     /// Applies what is left of the log when the engine has stopped for good.
     pub(crate) async fn finish(&self) -> Result<(), Error> {
-        self.engines.gate.lock().close();
-        self.state.long.give_up();
+        self.replica.engines.gate.lock().close();
+        self.replica.state.long.give_up();
         self.apply_rest().await
     }
 
     /// Applies all of the log that is not applied yet, committed or not.
     async fn apply_rest(&self) -> Result<(), Error> {
-        let mut log = self.log.clone();
+        let mut log = self.replica.log.clone();
         let state = log.get_log_state().await.map_err(|e| fatal(&e))?;
         let end = state.last_log_id.map_or(0, |id| id.index().saturating_add(1));
         loop {
-            let applied = self.state.position().0;
+            let applied = self.replica.state.position().0;
             let from = applied.map_or(0, |id| id.index().saturating_add(1));
             let to = from.saturating_add(STEP).min(end);
             if from >= to {
@@ -279,7 +291,7 @@ impl Survival {
                     "the log has no entry {from}, and ends at {end}"
                 )));
             }
-            entries.iter().for_each(|entry| machine::apply_one(&self.state, entry));
+            entries.iter().for_each(|entry| machine::apply_one(&self.replica.state, entry));
         }
     }
 }

@@ -36,13 +36,13 @@ const READ_AGAIN: Duration = Duration::from_secs(2);
 pub(crate) async fn run(shared: Arc<Survival>) {
     let mut dead = shared.dead.subscribe();
     loop {
-        let pause = if shared.is_led() { beat::next(CALM) } else { sleep(LOOK) };
+        let pause = if shared.observers.is_led() { beat::next(CALM) } else { sleep(LOOK) };
         tokio::select! {
             _ = dead.changed() => {}
             () = pause => {}
         }
-        let is_running = matches!(*shared.engines.phase.borrow(), Phase::Running(_));
-        if is_running && shared.is_formed() {
+        let is_running = matches!(*shared.replica.engines.phase.borrow(), Phase::Running(_));
+        if is_running && shared.replica.is_formed() {
             step(&shared).await;
         }
     }
@@ -51,32 +51,35 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 async fn step(shared: &Arc<Survival>) {
     let loss = &shared.loss;
     // A follower notes each word of its leader itself; the others know how old the last one was.
-    if shared.is_leader() || !shared.votes() {
-        shared.contact.hear_of(shared.freshness().0);
+    if shared.replica.is_leader() || !shared.replica.votes() {
+        shared.observers.contact.hear_of(shared.observers.freshness().0);
     }
-    if let Some(taker) =
-        shared.yield_promise.taker(&shared.links.host).filter(|taker| *taker != shared.node)
+    if let Some(taker) = shared
+        .replica
+        .yield_promise
+        .taker(&shared.replica.links.host)
+        .filter(|taker| *taker != shared.replica.node)
     {
         return loss.halt(format!("the majority is dead; node {taker} forms the cluster anew"));
     }
     // `deaths` hears of each end from the kernel. Until then the locks need no look.
-    if shared.is_led() && shared.dead.borrow().is_empty() && is_caught_up(shared) {
-        loss.silence(true, shared.timing().election_max);
+    if shared.observers.is_led() && shared.dead.borrow().is_empty() && is_caught_up(shared) {
+        loss.silence(true, shared.replica.timing().election_max);
         return loss.rest();
     }
     let mut view = shared.view().await;
     // Who leaves does not go on alone for its last moments.
-    let is_patient = view.is_led || shared.leavers().contains(&shared.node);
-    view.silence = loss.silence(is_patient, shared.timing().election_max);
+    let is_patient = view.is_led || shared.voters.leavers().contains(&shared.replica.node);
+    view.silence = loss.silence(is_patient, shared.replica.timing().election_max);
     if !view.is_led || !view.has_quorum() {
         // After the look at who is dead: a claimant that was has nothing more to say.
-        view.claim = match shared.links.host.claim_over(shared.links.formation()) {
+        view.claim = match shared.replica.links.host.claim_over(shared.replica.links.formation()) {
             Ok(claim) => claim,
             Err(error) => return loss.halt(error.to_string()),
         };
     }
     // The voters that a node knows of which has yet to catch up are those of the past.
-    let furthest = shared.upstream.furthest(shared.links.formation());
+    let furthest = shared.observers.upstream.furthest(shared.replica.links.formation());
     let last = view.last.map_or(0, |id| id.index());
     if last < furthest && !view.has_quorum() {
         loss.lose();
@@ -90,7 +93,7 @@ async fn step(shared: &Arc<Survival>) {
             .halt(format!("this node has {last} of {furthest} committed entries; {remedy}"));
     }
     // Beyond what one that is dead may have begun alone.
-    let before = view.claim.map_or_else(|| shared.links.formation(), |claim| claim.next);
+    let before = view.claim.map_or_else(|| shared.replica.links.formation(), |claim| claim.next);
     let decided = arbiter::decide(&view);
     let is_lost = !matches!(decided, Action::Rest) && !view.has_quorum();
     if is_lost {
@@ -117,9 +120,13 @@ async fn step(shared: &Arc<Survival>) {
 fn next_of(shared: &Survival, view: &View, before: FormationId) -> FormationId {
     let branches = view.is_in_doubt();
     let fits = |held: &FormationId| held.follows(before) && held.succeeds(before) != branches;
-    shared.yield_promise.next_of(shared.node).filter(fits).unwrap_or_else(|| match branches {
-        true => before.branch_off(view.answering().count().saturating_add(1), shared.draw()),
-        false => before.next(shared.draw()),
+    shared.replica.yield_promise.next_of(shared.replica.node).filter(fits).unwrap_or_else(|| {
+        match branches {
+            true => {
+                before.branch_off(view.answering().count().saturating_add(1), shared.replica.draw())
+            }
+            false => before.next(shared.replica.draw()),
+        }
     })
 }
 
@@ -156,7 +163,7 @@ async fn go_on(shared: &Arc<Survival>, view: &View, before: FormationId) {
 /// Tells whether no other machine has a journal with more than this one has. If one has, a node there is told to continue.
 async fn is_newest_here(shared: &Survival, view: &View, before: FormationId) -> bool {
     let mut answers = shared.proofs.answers();
-    answers.retain(|node, _| shared.links.host.evidence(*node) == Evidence::Unknown);
+    answers.retain(|node, _| shared.replica.links.host.evidence(*node) == Evidence::Unknown);
     // A process that has just started knows its journals once it has a state.
     let is_early = |it: &Report| it.formation.is_none() && it.keeps_journals && !it.dead.is_empty();
     if view.lost_for < CATCH_UP_MAX && !view.is_overdue() && answers.values().any(is_early) {
@@ -165,7 +172,7 @@ async fn is_newest_here(shared: &Survival, view: &View, before: FormationId) -> 
         );
         return false;
     }
-    answers.retain(|_, report| report.formation == Some(shared.links.formation()));
+    answers.retain(|_, report| report.formation == Some(shared.replica.links.formation()));
     let best = answers.into_iter().filter_map(|(node, report)| Some((report.journal?, node))).max();
     // One that was told may have done it, though its answer is lost.
     let told = *shared.proofs.successor.lock();
@@ -175,28 +182,29 @@ async fn is_newest_here(shared: &Survival, view: &View, before: FormationId) -> 
         // The formation that it was given may exist, so this node must take another.
         *shared.proofs.successor.lock() = None;
         told.into_iter().for_each(|node| shared.proofs.forget_journal(node));
-        shared.yield_promise.forget();
+        shared.replica.yield_promise.forget();
         shared.loss.promise_away();
         return false;
     }
     if best.is_none() && told.is_none() {
         return true;
     }
-    let own = (shared.links.formation().epoch, view.last.map_or(0, |id| id.index()));
+    let own = (shared.replica.links.formation().epoch, view.last.map_or(0, |id| id.index()));
     let beyond = shared.left_behind().await.map_or(own, |journal| journal.max(own));
     let best = best.filter(|(journal, _)| *journal > beyond).map(|(_, node)| node);
     let Some(node) = told.or(best) else { return true };
     let living =
         || shared.living.lock().iter().find(|it| it.node == node).map(|it| it.placement.clone());
-    let Some(placement) = shared.placement_of(node).or_else(living) else { return false };
-    shared.upstream.meet([(node, placement.clone())]);
+    let Some(placement) = shared.observers.placement_of(node).or_else(living) else { return false };
+    shared.observers.upstream.meet([(node, placement.clone())]);
     *shared.proofs.successor.lock() = Some(node);
     shared.loss.halt(format!("the majority is dead, and node {node} continues with its journal; if that node is gone, run `quorate recover`"));
     let next = next_of(shared, view, before);
     // Its word that the cluster goes on counts as that of a node which has this one's promise.
-    let _promised = shared.yield_promise.promise(&shared.links.host, shared.node, next);
-    let peer = shared.links.peer(node, &placement);
-    match shared.links.call(&peer, &Call::Succeed { next, beyond }, SUCCEED_MAX).await {
+    let _promised =
+        shared.replica.yield_promise.promise(&shared.replica.links.host, shared.replica.node, next);
+    let peer = shared.replica.links.peer(node, &placement);
+    match shared.replica.links.call(&peer, &Call::Succeed { next, beyond }, SUCCEED_MAX).await {
         Ok(Answer::NothingMore) => {
             *shared.proofs.successor.lock() = None;
             shared.proofs.forget_journal(node);
@@ -207,13 +215,19 @@ async fn is_newest_here(shared: &Survival, view: &View, before: FormationId) -> 
 }
 
 fn is_caught_up(shared: &Survival) -> bool {
-    shared.log.last_index() >= shared.upstream.furthest(shared.links.formation())
+    shared.replica.log.last_index()
+        >= shared.observers.upstream.furthest(shared.replica.links.formation())
 }
 
 async fn collect(shared: &Survival, next: FormationId, nodes: &[NodeId]) {
     let loss = &shared.loss;
-    if shared.yield_promise.promise(&shared.links.host, shared.node, next).is_ok() {
-        let call = Call::Yield { to: shared.node, next };
+    if shared
+        .replica
+        .yield_promise
+        .promise(&shared.replica.links.host, shared.replica.node, next)
+        .is_ok()
+    {
+        let call = Call::Yield { to: shared.replica.node, next };
         loss.note(ask(shared, nodes, &call).await);
     }
 }

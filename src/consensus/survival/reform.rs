@@ -25,7 +25,7 @@ pub(crate) async fn reform(
     next: FormationId,
     origin: String,
 ) {
-    let before = shared.links.formation();
+    let before = shared.replica.links.formation();
     tracing::warn!(%before, %next, reason = origin, "forming the cluster anew from this node");
     if let Err(error) = shared.rebase(basis, next).await {
         tracing::error!(%error, "could not form the cluster anew");
@@ -42,19 +42,21 @@ pub(crate) fn reformed_here(shared: &Arc<Survival>, next: FormationId, origin: S
 
 /// Tells everybody who may live that the cluster goes on under `next`. Gossip tells them too, only later.
 fn tell_reformed(shared: &Arc<Survival>, next: FormationId) {
-    let sessions = shared.state.sessions().borrow().clone();
-    let is_dead = |id| matches!(shared.links.host.evidence(id), Evidence::Dead { .. });
+    let sessions = shared.replica.state.sessions().borrow().clone();
+    let is_dead = |id| matches!(shared.replica.links.host.evidence(id), Evidence::Dead { .. });
     let mut others: BTreeMap<_, _> =
         sessions.into_values().map(|it| (it.node, it.placement)).collect();
     others.extend(shared.living.lock().iter().map(|it| (it.node, it.placement.clone())));
-    for (other, its) in others.into_iter().filter(|(id, _)| *id != shared.node && !is_dead(*id)) {
+    for (other, its) in
+        others.into_iter().filter(|(id, _)| *id != shared.replica.node && !is_dead(*id))
+    {
         let shared = Arc::clone(shared);
-        let (node, placement) = (shared.node, shared.placement.clone());
+        let (node, placement) = (shared.replica.node, shared.replica.placement.clone());
         let call = Call::Reformed { formation: next, node, placement };
         tokio::spawn(async move {
-            let peer = shared.links.peer(other, &its);
+            let peer = shared.replica.links.peer(other, &its);
             // Whoever misses it learns it by gossip.
-            let _answer = shared.links.call(&peer, &call, shared.call_max()).await;
+            let _answer = shared.replica.links.call(&peer, &call, shared.call_max()).await;
         });
     }
 }
@@ -66,10 +68,10 @@ pub(crate) fn reformed(
     node: NodeId,
     placement: Placement,
 ) -> Answer {
-    let own = shared.links.formation();
-    let promised = shared.yield_promise.is_for(formation);
+    let own = shared.replica.links.formation();
+    let promised = shared.replica.yield_promise.is_for(formation);
     // On another branch, what this node has may be missing: `split` carries it over.
-    let has_all = formation.succeeds(own) && !shared.is_led();
+    let has_all = formation.succeeds(own) && !shared.observers.is_led();
     if !formation.follows(own) || !(promised || has_all) {
         return Answer::Refused { reason: format!("in formation {own}") };
     }
@@ -85,15 +87,15 @@ pub(crate) fn reformed(
 /// Leaves the old formation for one that followed it. A node that keeps its data on disk stops instead: somebody must decide
 /// what becomes of them.
 pub(crate) async fn follow(shared: &Survival, next: FormationId) {
-    let before = shared.links.formation();
+    let before = shared.replica.links.formation();
     if !next.follows(before) || shared.splits.has_left(next) {
         return;
     }
-    if shared.log.is_durable() {
+    if shared.replica.log.is_durable() {
         let why = format!(
             "the cluster went on without this node as {next}; the data here are of {before}: move the data folder away to join anew"
         );
-        shared.engines.phase.send_replace(Phase::Failed(why));
+        shared.replica.engines.phase.send_replace(Phase::Failed(why));
         return;
     }
     tracing::warn!(%before, %next, "the cluster was formed anew; following it with its state in place of this node's");
@@ -101,7 +103,7 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId) {
         tracing::error!(%error, "could not follow");
         return;
     }
-    shared.links.host.settle(before);
+    shared.replica.links.host.settle(before);
     shared.begin_anew_as(None);
 }
 
@@ -115,11 +117,11 @@ pub(crate) async fn succeed(
     let Ok(_turn) = shared.proofs.succeeding.try_lock() else {
         return Answer::Refused { reason: "reading the journal".to_owned() };
     };
-    if shared.is_led() || !next.follows(shared.links.formation()) {
+    if shared.observers.is_led() || !next.follows(shared.replica.links.formation()) {
         return Answer::Refused { reason: "in a formation that goes on".to_owned() };
     }
-    if shared.log.is_durable()
-        || !shared.own.conduct.may_vote
+    if shared.replica.log.is_durable()
+        || !shared.replica.own.conduct.may_vote
         || shared.left_behind().await <= Some(beyond)
     {
         return Answer::NothingMore;
@@ -172,12 +174,13 @@ pub enum Refusal {
 /// # Errors
 /// [`Refusal::Led`] when this node, or one that answers it, has a leader with a quorum.
 pub(crate) async fn recover(shared: &Arc<Survival>) -> Result<Recovered, Refusal> {
-    if !shared.is_formed() {
+    if !shared.replica.is_formed() {
         return Err(Refusal::NotFormed);
     }
     let view = shared.view().await;
     if view.has_quorum() && view.is_led {
-        let leader = shared.leader().map_or("unknown".to_owned(), |(id, _)| format!("node {id}"));
+        let leader =
+            shared.observers.leader().map_or("unknown".to_owned(), |(id, _)| format!("node {id}"));
         return Err(Refusal::Led { leader });
     }
     let others: Vec<_> = view.others.keys().copied().collect();
@@ -186,19 +189,20 @@ pub(crate) async fn recover(shared: &Arc<Survival>) -> Result<Recovered, Refusal
             return Err(Refusal::Led { leader: format!("as node {node} says") });
         }
     }
-    let before = shared.links.formation();
-    let claim = shared.links.host.claim_over(before).unwrap_or(None);
+    let before = shared.replica.links.formation();
+    let claim = shared.replica.links.host.claim_over(before).unwrap_or(None);
     if let Some(claim) = claim
-        && shared.links.host.evidence(claim.by) == Evidence::Alive
+        && shared.replica.links.host.evidence(claim.by) == Evidence::Alive
     {
         return Err(Refusal::Led { leader: format!("node {}, which went on alone", claim.by) });
     }
     let (basis, epoch) = inherit::newest(shared).await.map_err(Error::Fatal)?;
     let latest = claim.map_or(before, |claim| claim.next);
-    let formation = FormationId { epoch: epoch.max(latest.epoch), ..latest }.next(shared.draw());
+    let formation =
+        FormationId { epoch: epoch.max(latest.epoch), ..latest }.next(shared.replica.draw());
     tracing::warn!(%before, %formation, "forming the cluster anew from this node, as told");
     shared.rebase(basis, formation).await?;
-    let last = shared.state.applied_index();
+    let last = shared.replica.state.applied_index();
     shared.begin_anew_as(Some("an operator had it formed anew from this node".to_owned()));
     tell_reformed(shared, formation);
     Ok(Recovered { before, formation, last, voters: view.voters().len() })

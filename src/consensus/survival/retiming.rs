@@ -23,11 +23,11 @@ const SHORTER_AFTER: Duration = Duration::from_secs(20);
 
 /// Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
-    let mut changes = shared.state.followed.subscribe();
+    let mut changes = shared.replica.state.followed.subscribe();
     let mut samples = beat::every(SAMPLE);
     let mut needed = Instant::now();
     loop {
-        if !shared.engines.timing().is_for_engine(&shared.timing()) {
+        if !shared.replica.engines.timing().is_for_engine(&shared.replica.timing()) {
             retime(&shared).await;
         }
         tokio::select! {
@@ -39,12 +39,12 @@ pub(crate) async fn run(shared: Arc<Survival>) {
 
 /// Allows for the round trip to the furthest member of the Raft group. `needed` is when the present allowance was last needed.
 fn measure(shared: &Survival, needed: &mut Instant) {
-    let peers = &shared.links.peers;
-    peers.sample(shared.links.transport.round_trips());
-    let membership = shared.membership();
+    let peers = &shared.replica.links.peers;
+    peers.sample(shared.replica.links.transport.round_trips());
+    let membership = shared.replica.membership();
     // Those that are about to vote count too: a change now needs no other leader.
-    let is_small = membership.voter_ids().count() < shared.voting().target.min(3);
-    let own = shared.is_member().then(|| shared.links.formation());
+    let is_small = membership.voter_ids().count() < shared.replica.voting().target.min(3);
+    let own = shared.replica.is_member().then(|| shared.replica.links.formation());
     let living = shared.living.lock();
     let arriving =
         living.iter().filter(|it| is_small && (it.formation.is_none() || it.formation == own));
@@ -54,26 +54,26 @@ fn measure(shared: &Survival, needed: &mut Instant) {
     drop(living);
     let furthest = furthest.unwrap_or_default();
     let (now, before) =
-        (heartbeat_over(furthest), heartbeat_over(*shared.state.round_trip.borrow()));
+        (heartbeat_over(furthest), heartbeat_over(*shared.replica.state.round_trip.borrow()));
     if now >= before {
         *needed = Instant::now();
     }
     if now > before || now < before && needed.elapsed() > SHORTER_AFTER {
         *needed = Instant::now();
-        shared.state.round_trip.send_replace(furthest);
-        let Timing { heartbeat, election_min, election_max, .. } = shared.timing();
+        shared.replica.state.round_trip.send_replace(furthest);
+        let Timing { heartbeat, election_min, election_max, .. } = shared.replica.timing();
         tracing::info!(round_trip = ?furthest, ?heartbeat, ?election_min, ?election_max, "the times follow the distance to the voters");
     }
 }
 
 async fn retime(shared: &Survival) {
-    if shared.is_leader() && shared.voters().len() > 1 {
+    if shared.replica.is_leader() && shared.replica.voters().len() > 1 {
         // The followers vote again once their promises are over.
         sleep(RESTART + PROMISE_MAX).await;
-        let others = shared.voters().into_iter().filter(|id| *id != shared.node);
-        let heir = others.min_by_key(|id| shared.answered(*id).unwrap_or(Duration::MAX));
-        if let Some(heir) = heir.filter(|_| shared.is_leader()) {
-            hand_over(shared, heir).await;
+        let others = shared.replica.voters().into_iter().filter(|id| *id != shared.replica.node);
+        let heir = others.min_by_key(|id| shared.replica.answered(*id).unwrap_or(Duration::MAX));
+        if let Some(heir) = heir.filter(|_| shared.replica.is_leader()) {
+            hand_over(&shared.voters, heir).await;
         }
     }
     if let Err(error) = shared.restart_engine().await {

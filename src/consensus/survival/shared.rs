@@ -3,7 +3,6 @@
 //! Owns nothing else. Every part of consensus is reached from here, since this room stands on all others. Invariant: see there.
 
 use std::collections::BTreeSet;
-use std::ops::Deref;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
@@ -14,12 +13,18 @@ use super::formation::Candidate;
 use super::loss::MajorityLoss;
 use super::proof::Proofs;
 use super::split::Splits;
+use crate::consensus::observers::shared::Observers;
+use crate::consensus::replica::shared::Replica;
+use crate::consensus::requests::shared::Requests;
 use crate::consensus::voters::shared::Voters;
 use crate::ids::{FormationId, NodeId};
 
-/// What the tasks of this room share, over that of the voters.
+/// The state that the tasks of this module share, and that of each lower layer.
 pub(crate) struct Survival {
-    pub(crate) below: Arc<Voters>,
+    pub(crate) replica: Arc<Replica>,
+    pub(crate) observers: Arc<Observers>,
+    pub(crate) requests: Arc<Requests>,
+    pub(crate) voters: Arc<Voters>,
     pub(crate) first_promise: FirstPromise,
     pub(crate) loss: MajorityLoss,
     /// The nodes whose locks show that their processes have ended, while their sessions are open still.
@@ -30,37 +35,40 @@ pub(crate) struct Survival {
     pub(crate) splits: Splits,
 }
 
-impl Deref for Survival {
-    type Target = Voters;
-
-    fn deref(&self) -> &Voters {
-        &self.below
-    }
-}
-
 impl Survival {
-    pub(crate) fn new(below: Arc<Voters>) -> Self {
+    pub(crate) fn new(voters: Arc<Voters>) -> Self {
         let (first_promise, loss) = (FirstPromise::default(), MajorityLoss::default());
         let (living, proofs, splits) = Default::default();
-        Self { below, first_promise, loss, dead: watch::Sender::default(), living, proofs, splits }
+        Self {
+            replica: Arc::clone(&voters.replica),
+            observers: Arc::clone(&voters.observers),
+            requests: Arc::clone(&voters.requests),
+            voters,
+            first_promise,
+            loss,
+            dead: watch::Sender::default(),
+            living,
+            proofs,
+            splits,
+        }
     }
 
     /// Names a cluster that is founded now.
     pub(crate) fn new_formation(&self) -> FormationId {
-        FormationId::founded(self.clock.now().as_millis(), self.draw())
+        FormationId::founded(self.replica.clock.now().as_millis(), self.replica.draw())
     }
 
     /// Tells whether this node has applied the opening of its own session in its formation.
     pub(crate) fn is_current(&self) -> bool {
-        let own = self.state.pending.session();
-        self.is_member() && own.is_some_and(|own| self.state.is_open(own))
+        let own = self.replica.state.pending.session();
+        self.replica.is_member() && own.is_some_and(|own| self.replica.state.is_open(own))
     }
 
     /// Notes that this node has come into another formation, and why that was formed if this node did it.
     pub(crate) fn begin_anew_as(&self, origin: Option<String>) {
         self.loss.done(origin);
         self.proofs.forget_answers();
-        self.contact.renew();
-        self.yield_promise.forget();
+        self.observers.contact.renew();
+        self.replica.yield_promise.forget();
     }
 }

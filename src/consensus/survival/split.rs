@@ -165,29 +165,30 @@ impl Splits {
 impl Survival {
     /// Tells whether this node's cluster never yields: a member has a data folder, or is of release 0.2.0.
     pub(crate) fn is_pinned(&self) -> bool {
-        let (own, peers) = (self.links.formation(), &self.links.peers);
+        let (own, peers) = (self.replica.links.formation(), &self.replica.links.peers);
         let is_durable = |node: NodeId| peers.traits(node).is_some_and(|it| it.is_durable);
         let pins = |it: &Candidate| {
             it.formation == Some(own) && peers.traits(it.node).is_none_or(|it| it.is_durable)
         };
-        self.log.is_durable()
-            || self.voters().into_iter().any(is_durable)
+        self.replica.log.is_durable()
+            || self.replica.voters().into_iter().any(is_durable)
             || self.living.lock().iter().any(pins)
     }
 
     /// Notes the beginning of a branch, if the step from this node's formation to `next` is one.
     pub(super) fn note_fork(&self, next: FormationId) {
-        let parent = self.links.formation().branch();
-        if parent != next.branch() && self.is_member() {
-            let revision = self.state.with(Keyspace::revision);
+        let parent = self.replica.links.formation().branch();
+        if parent != next.branch() && self.replica.is_member() {
+            let revision = self.replica.state.with(Keyspace::revision);
             self.splits.0.lock().fork = Some(Fork { parent, revision });
         }
     }
 
     /// Keeps the state for the cluster that this node goes to, whose branch began at `theirs`. The engine has stopped.
     pub(super) fn bring_along(&self, to: FormationId, theirs: Option<Fork>) {
-        let (formation, applied) = (self.links.formation(), self.state.applied_index());
-        let keyspace = self.is_member().then(|| self.state.with(Keyspace::fork));
+        let (formation, applied) =
+            (self.replica.links.formation(), self.replica.state.applied_index());
+        let keyspace = self.replica.is_member().then(|| self.replica.state.with(Keyspace::fork));
         let mut inner = self.splits.0.lock();
         let since = match (std::mem::replace(&mut inner.fork, theirs), theirs) {
             (Some(own), _) if own.parent == to.branch() => own.revision,
@@ -204,7 +205,7 @@ impl Survival {
 
     /// Says for people which other clusters have stood beside this one for long.
     pub(crate) fn lasting_splits(&self) -> Vec<(FormationId, String)> {
-        let (own, is_pinned) = (self.links.formation(), self.is_pinned());
+        let (own, is_pinned) = (self.replica.links.formation(), self.is_pinned());
         let inner = self.splits.0.lock();
         let lasting = inner.met.iter().filter(|(_, met)| met.since.elapsed() > LONG * 2);
         let say = |(other, met): (&FormationId, &Met)| {
@@ -227,7 +228,7 @@ impl Survival {
 
 /// Looks at the formations of others, and follows one or yields to it when that is due.
 pub(crate) async fn meet(shared: &Survival, others: &[Candidate]) {
-    let (own, is_formed) = (shared.links.formation(), shared.is_formed());
+    let (own, is_formed) = (shared.replica.links.formation(), shared.replica.is_formed());
     let is_adrift = !is_formed && others.iter().all(|other| other.formation != Some(own));
     let is_other = |it: &FormationId| {
         if is_formed {
@@ -243,11 +244,11 @@ pub(crate) async fn meet(shared: &Survival, others: &[Candidate]) {
             seen.entry(formation).or_default().push(other);
         }
     }
-    let unled = shared.splits.unled_for(!is_formed || shared.is_led());
+    let unled = shared.splits.unled_for(!is_formed || shared.observers.is_led());
     let successor =
         seen.keys().filter(|it| it.succeeds(own) && !shared.splits.has_left(**it)).max();
     if let Some(next) = successor.filter(|_| is_formed && !unled.is_zero()) {
-        if unled >= shared.timing().election_max * UNLED_ELECTIONS {
+        if unled >= shared.replica.timing().election_max * UNLED_ELECTIONS {
             reform::follow(shared, *next).await;
         }
         return;
@@ -262,11 +263,11 @@ pub(crate) async fn meet(shared: &Survival, others: &[Candidate]) {
 
 /// Probes another formation, and yields to it when that is due. Tells whether this node did.
 async fn consider(shared: &Survival, formation: FormationId, members: &[&Candidate]) -> bool {
-    let own = Side { formation: shared.links.formation(), is_pinned: shared.is_pinned() };
+    let own = Side { formation: shared.replica.links.formation(), is_pinned: shared.is_pinned() };
     let found = leader_of(shared, formation, members).await;
     let wait = found.as_ref().and_then(|(.., report)| {
         let other = Side { formation, is_pinned: report.is_pinned };
-        let wait = patience(own, shared.is_member() && shared.is_led(), other)?;
+        let wait = patience(own, shared.replica.is_member() && shared.observers.is_led(), other)?;
         // A node without a session has served nobody.
         Some(if shared.is_current() { wait } else { SHORT })
     });
@@ -276,18 +277,19 @@ async fn consider(shared: &Survival, formation: FormationId, members: &[&Candida
     else {
         return false;
     };
-    let peer = shared.links.peer(leader, &placement);
-    let call = Call::Return { node: shared.node };
-    let answer = shared.links.call_in(formation, &peer, &call, RETURN_MAX).await;
+    let peer = shared.replica.links.peer(leader, &placement);
+    let call = Call::Return { node: shared.replica.node };
+    let answer = shared.replica.links.call_in(formation, &peer, &call, RETURN_MAX).await;
     let Ok(Answer::ReadIndex { index, .. }) = answer else { return false };
-    let Some(settings) = shared.ask_settings([(leader, &placement)].into_iter()).await else {
+    let Some(settings) = shared.requests.ask_settings([(leader, &placement)].into_iter()).await
+    else {
         return false;
     };
     let before = own.formation;
     tracing::warn!(%before, %formation, leader = %placement.address, "met another cluster of this fleet; joining it");
     match shared.yield_to(before, formation, (index, settings, report.fork)).await {
         Ok(true) => {
-            shared.upstream.meet([(leader, placement)]);
+            shared.observers.upstream.meet([(leader, placement)]);
             shared.begin_anew_as(Some(format!("cluster {before} has yielded to it")));
         }
         Ok(false) => {}
@@ -302,7 +304,7 @@ async fn leader_of(
     formation: FormationId,
     members: &[&Candidate],
 ) -> Option<(NodeId, Placement, Report)> {
-    let at = usize::try_from(shared.draw().checked_rem(members.len() as u64)?).ok()?;
+    let at = usize::try_from(shared.replica.draw().checked_rem(members.len() as u64)?).ok()?;
     let member = members.get(at)?;
     let mut report = shared.probe((member.node, &member.placement), &[]).await?;
     let (leader, placement) = report.leader.clone()?;
@@ -315,24 +317,25 @@ async fn leader_of(
 
 /// Answers a node that wants to come in with an empty log. If it is a member still, this leader lets it go first.
 pub(crate) async fn let_return(shared: &Survival, node: NodeId) -> Answer {
-    let confirmed = read_index::answer(shared, shared.node, None).await;
+    let confirmed = read_index::answer(&shared.requests, shared.replica.node, None).await;
     let Answer::ReadIndex { index, at } = confirmed else { return confirmed };
     // The node asks again if this takes too long.
-    let _late =
-        timeout(LOOK, shared.state.applied().wait_for(|applied| *applied >= index)).await.is_err();
+    let _late = timeout(LOOK, shared.replica.state.applied().wait_for(|applied| *applied >= index))
+        .await
+        .is_err();
     // Before the index: a snapshot that stands there has this membership or a later one.
-    let (_, applied) = shared.state.position();
-    let sessions = shared.state.sessions().borrow().clone();
+    let (_, applied) = shared.replica.state.position();
+    let sessions = shared.replica.state.sessions().borrow().clone();
     let session = sessions.iter().find(|(_, peer)| peer.node == node).map(|(id, _)| *id);
     let is_listed =
-        applied.get_node(&node).is_some() || shared.membership().get_node(&node).is_some();
-    if session.is_none() && !is_listed && shared.state.applied_index() >= index {
-        return Answer::ReadIndex { index: shared.state.applied_index(), at };
+        applied.get_node(&node).is_some() || shared.replica.membership().get_node(&node).is_some();
+    if session.is_none() && !is_listed && shared.replica.state.applied_index() >= index {
+        return Answer::ReadIndex { index: shared.replica.state.applied_index(), at };
     }
-    shared.memory.note_leaver(node, session);
+    shared.voters.memory.note_leaver(node, session);
     if let Some(session) = session {
         // The node asks again.
-        let _late = timeout(LOOK, shared.propose(Action::Expire { session })).await;
+        let _late = timeout(LOOK, shared.requests.propose(Action::Expire { session })).await;
     }
     Answer::Refused { reason: format!("node {node} is a member still") }
 }

@@ -23,21 +23,21 @@ impl Survival {
     /// How long one question among survivors may take.
     pub(crate) fn call_max(&self) -> Duration {
         let living = self.living.lock();
-        let furthest = living.iter().map(|it| self.links.peers.round_trip(it.node)).max();
+        let furthest = living.iter().map(|it| self.replica.links.peers.round_trip(it.node)).max();
         CALL_MAX + furthest.unwrap_or_default() * 2
     }
 
     /// Looks at everybody.
     pub(crate) async fn view(&self) -> View {
-        let membership = self.membership();
+        let membership = self.replica.membership();
         let configurations = membership.membership().get_joint_config().clone();
         let voters = configurations.iter().flatten().copied();
-        let peers = self.state.sessions();
+        let peers = self.replica.state.sessions();
         let with_session: Vec<_> = peers.borrow().values().map(|peer| peer.node).collect();
         let known: BTreeSet<_> = voters.chain(with_session).collect();
-        let (is_current, is_led) = (self.is_current(), self.is_led());
-        let last = self.last_log_id().await;
-        let (formation, mut answers) = (self.links.formation(), self.proofs.answers());
+        let (is_current, is_led) = (self.is_current(), self.observers.is_led());
+        let last = self.replica.last_log_id().await;
+        let (formation, mut answers) = (self.replica.links.formation(), self.proofs.answers());
         let is_apart = |it: &Report| it.formation != Some(formation);
         let is_other_led = answers.values().any(|it| is_apart(it) && it.leader.is_some());
         let away: BTreeSet<_> =
@@ -48,7 +48,7 @@ impl Survival {
         answers.retain(|_, it| !is_apart(it));
         let mut has_far_proof = !left.is_disjoint(&known);
         let other = |id: &NodeId| {
-            let (mut evidence, report) = (self.links.host.evidence(*id), answers.get(id));
+            let (mut evidence, report) = (self.replica.links.host.evidence(*id), answers.get(id));
             if evidence == Evidence::Unknown && self.proofs.is_dead(*id) {
                 (evidence, has_far_proof) = (Evidence::Dead { is_durable: false }, true);
             }
@@ -56,32 +56,32 @@ impl Survival {
             let other = Other {
                 evidence,
                 told: self.loss.told(*id),
-                is_in_memory: !is_led && self.links.host.is_in_memory(*id),
+                is_in_memory: !is_led && self.replica.links.host.is_in_memory(*id),
                 has_left: left.contains(id),
                 is_known: known.contains(id),
                 is_probed: report.is_some(),
                 is_current: report.is_none_or(|it| it.is_current),
                 may_continue: report
-                    .map_or(is_here && self.links.peers.may_vote(*id), |it| it.may_vote),
+                    .map_or(is_here && self.replica.links.peers.may_vote(*id), |it| it.may_vote),
             };
             (*id, other)
         };
-        let all = known.iter().chain(answers.keys()).filter(|id| **id != self.node);
+        let all = known.iter().chain(answers.keys()).filter(|id| **id != self.replica.node);
         let others = all.map(other).collect();
         let lost = self.loss.lost().unwrap_or_else(Instant::now);
-        let apart = self.contact.led().map(|at| lost.saturating_duration_since(at));
-        let conduct = self.own.conduct;
+        let apart = self.observers.contact.led().map(|at| lost.saturating_duration_since(at));
+        let conduct = self.replica.own.conduct;
         View {
-            node: self.node,
+            node: self.replica.node,
             configurations,
             others,
             is_led,
             is_current,
             apart,
             last,
-            is_durable: self.log.is_durable(),
+            is_durable: self.replica.log.is_durable(),
             silence: Duration::ZERO,
-            silence_max: self.timing().session_timeout,
+            silence_max: self.replica.timing().session_timeout,
             claim: None,
             may_vote: conduct.may_vote,
             is_open_fleet: conduct.is_fleet || has_far_proof,
@@ -97,11 +97,11 @@ impl Survival {
 /// Asks several nodes at once.
 pub(crate) async fn ask(shared: &Survival, nodes: &[NodeId], call: &Call) -> Vec<(NodeId, Told)> {
     let one = async |node: &NodeId| {
-        let Some(placement) = shared.placement_of(*node) else {
+        let Some(placement) = shared.observers.placement_of(*node) else {
             return (*node, Told::Silent);
         };
-        let peer = shared.links.peer(*node, &placement);
-        let told = match shared.links.call(&peer, call, shared.call_max()).await {
+        let peer = shared.replica.links.peer(*node, &placement);
+        let told = match shared.replica.links.call(&peer, call, shared.call_max()).await {
             Ok(Answer::Surveyed { is_led: true, .. }) => Told::Led,
             Ok(Answer::Surveyed { is_promised: true, last, .. }) => Told::Promised { last },
             Ok(Answer::Surveyed { last, .. }) => Told::Free { last },
@@ -118,17 +118,19 @@ pub(crate) async fn survey(shared: &Survival, promise: Option<(NodeId, Formation
     let is_led = view.has_quorum() && view.is_led;
     let mut is_promised = false;
     if let Some((to, next)) = promise.filter(|_| !is_led) {
-        if !next.follows(shared.links.formation()) {
+        if !next.follows(shared.replica.links.formation()) {
             return Answer::Refused { reason: format!("{next} does not follow") };
         }
-        if shared.log.is_durable() && !next.succeeds(shared.links.formation()) {
+        if shared.replica.log.is_durable() && !next.succeeds(shared.replica.links.formation()) {
             return Answer::Refused { reason: "this node has a data folder".to_owned() };
         }
-        if let Err(taker) = shared.yield_promise.promise(&shared.links.host, to, next) {
+        if let Err(taker) =
+            shared.replica.yield_promise.promise(&shared.replica.links.host, to, next)
+        {
             return Answer::Refused { reason: format!("promised to node {taker}") };
         }
         shared.loss.promise_away();
         is_promised = true;
     }
-    Answer::Surveyed { last: shared.last_log_id().await, is_led, is_promised }
+    Answer::Surveyed { last: shared.replica.last_log_id().await, is_led, is_promised }
 }

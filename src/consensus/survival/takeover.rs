@@ -31,8 +31,8 @@ const ANSWER_MAX: Duration = Duration::from_millis(300);
 
 /// Goes on without the other voter, unless that one was faster.
 pub(crate) async fn take_over(shared: &Arc<Survival>, other: NodeId) {
-    let before = shared.links.formation();
-    let next = before.next(shared.draw());
+    let before = shared.replica.links.formation();
+    let next = before.next(shared.replica.draw());
     tracing::warn!(%before, %next, %other, "the other process on this host does not answer: going on without it");
     match shared.take_over(other, next).await {
         Ok(true) => {
@@ -49,16 +49,17 @@ pub(crate) async fn take_over(shared: &Arc<Survival>, other: NodeId) {
 
 /// Follows the one that went on alone, once it answers as a member of the next formation.
 pub(crate) async fn follow(shared: &Arc<Survival>, claim: Claim) {
-    let Some(placement) = shared.placement_of(claim.by) else {
+    let Some(placement) = shared.observers.placement_of(claim.by) else {
         return;
     };
-    let peer = shared.links.peer(claim.by, &placement);
-    let answered = shared.links.call_in(claim.next, &peer, &Call::GivenVote, ANSWER_MAX).await;
+    let peer = shared.replica.links.peer(claim.by, &placement);
+    let answered =
+        shared.replica.links.call_in(claim.next, &peer, &Call::GivenVote, ANSWER_MAX).await;
     if !matches!(answered, Ok(Answer::GivenVote { .. })) {
         return;
     }
     reform::follow(shared, claim.next).await;
-    if shared.links.is_formation(claim.next) {
+    if shared.replica.links.is_formation(claim.next) {
         let (node, formation) = (claim.by, Some(claim.next));
         let member = Candidate { node, placement, formation, is_forming: false };
         formation::step(shared, &[member], None).await;

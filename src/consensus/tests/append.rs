@@ -19,7 +19,7 @@ async fn writes_in_a_row_tell_the_followers_what_is_committed_without_a_message_
     assert!(sent < WRITES * 6, "{sent} datagrams for {WRITES} writes");
     // The last one has no company.
     let begun = Instant::now();
-    let applied = |node: &TestNode| node.consensus.shared.state.applied_index();
+    let applied = |node: &TestNode| node.consensus.shared.replica.state.applied_index();
     while nodes.iter().any(|node| applied(node) < applied(leader)) {
         assert!(begun.elapsed() < Duration::from_millis(15), "{:?}", begun.elapsed());
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -30,15 +30,16 @@ async fn writes_in_a_row_tell_the_followers_what_is_committed_without_a_message_
 async fn an_idle_cluster_keeps_its_leader_with_half_of_the_heartbeats() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
-    let follower = nodes.iter().map(|node| &node.consensus.shared).find(|node| !node.is_leader());
+    let follower =
+        nodes.iter().map(|node| &node.consensus.shared).find(|node| !node.replica.is_leader());
     let follower = follower.unwrap();
-    let (vote, mut beats) = (follower.log.vote(), BTreeSet::new());
+    let (vote, mut beats) = (follower.replica.log.vote(), BTreeSet::new());
     for _ in 0..1000 {
         tokio::time::sleep(Duration::from_millis(10)).await;
-        beats.insert(follower.contact.led());
+        beats.insert(follower.observers.contact.led());
     }
     assert!((95..120).contains(&beats.len()), "{} heartbeats in 10 s", beats.len());
-    assert_eq!(follower.log.vote(), vote);
+    assert_eq!(follower.replica.log.vote(), vote);
 }
 
 #[tokio::test(start_paused = true)]
@@ -55,7 +56,7 @@ async fn a_batch_waits_for_more_callers_but_not_for_a_far_majority() {
         tokio::time::sleep(Duration::from_millis(millis)).await;
         write(leader, "f", "v").await.unwrap();
     };
-    let log = &leader.consensus.shared.log;
+    let log = &leader.consensus.shared.replica.log;
     let before = log.last_index();
     let look = async {
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -93,7 +94,7 @@ async fn a_follower_answers_its_write_before_the_leader_knows_and_every_read_see
     for node in &nodes {
         network.set_link(place(node), place(leader), slow);
     }
-    let applied = |node: &TestNode| node.consensus.shared.state.applied_index();
+    let applied = |node: &TestNode| node.consensus.shared.replica.state.applied_index();
     for (number, reader) in nodes.iter().enumerate() {
         // The leader has a lease then.
         read(leader, "f").await;

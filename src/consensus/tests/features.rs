@@ -54,7 +54,8 @@ async fn fleet(network: &MemoryNetwork, owns: &[Own]) -> Vec<TestNode> {
         nodes.push(joined(network, number, *own, &nodes[0]).await);
     }
     let voters = owns.len().min(3);
-    until("voters", || nodes.iter().all(|it| it.consensus.shared.voters().len() == voters)).await;
+    until("voters", || nodes.iter().all(|it| it.consensus.shared.replica.voters().len() == voters))
+        .await;
     nodes
 }
 
@@ -132,7 +133,7 @@ async fn a_new_command_raises_the_level_and_an_old_node_is_then_told_why_it_cann
     let new = Own { wait: DAY, ..own(Level::NEWEST) };
     let mut nodes = fleet(&network, &[own(Level::V0_2), new, new, new]).await;
     retire(nodes.remove(0)).await;
-    until("voters", || nodes[0].consensus.shared.membership().nodes().count() == 3).await;
+    until("voters", || nodes[0].consensus.shared.replica.membership().nodes().count() == 3).await;
     let follower = nodes.iter().find(|node| !leads(node)).unwrap();
     assert_eq!(run(follower, "QUORATE.UPGRADE").await, Reply::Integer(3));
     let late = node_as(&network, 9, own(Level::V0_2)).await;
@@ -167,8 +168,9 @@ async fn a_configuration_takes_effect_when_the_last_member_has_it() {
     tokio::time::sleep(Duration::from_secs(5)).await;
     assert_eq!(nodes[1].consensus.settings(), Settings::default());
     retire(nodes.remove(0)).await;
-    let has_it =
-        |node: &TestNode| node.consensus.shared.engines.timing() == Timing::of(&slow.configured);
+    let has_it = |node: &TestNode| {
+        node.consensus.shared.replica.engines.timing() == Timing::of(&slow.configured)
+    };
     until("the new times", || nodes.iter().all(has_it)).await;
     write(&nodes[0], "f", "v").await.unwrap();
 }
@@ -177,7 +179,7 @@ async fn a_configuration_takes_effect_when_the_last_member_has_it() {
 async fn no_write_fails_and_no_session_ends_while_times_grow_and_shrink() {
     let network = MemoryNetwork::new(1);
     let nodes = fleet(&network, &[own(Level::NEWEST); 4]).await;
-    let sessions = nodes[0].consensus.shared.state.open_sessions();
+    let sessions = nodes[0].consensus.shared.replica.state.open_sessions();
     let mut count = 0;
     for (heartbeat, least, most, session) in
         [("1s", "4s", "8s", "10s"), ("20ms", "80ms", "160ms", "1s")]
@@ -192,10 +194,13 @@ async fn no_write_fails_and_no_session_ends_while_times_grow_and_shrink() {
             tokio::time::sleep(Duration::from_millis(30)).await;
         }
         for node in &nodes {
-            assert_eq!(node.consensus.shared.engines.timing(), nodes[1].consensus.shared.timing());
+            assert_eq!(
+                node.consensus.shared.replica.engines.timing(),
+                nodes[1].consensus.shared.replica.timing()
+            );
         }
     }
-    assert_eq!(nodes[0].consensus.shared.state.open_sessions(), sessions);
+    assert_eq!(nodes[0].consensus.shared.replica.state.open_sessions(), sessions);
 }
 
 #[tokio::test(start_paused = true)]
@@ -208,12 +213,13 @@ async fn a_voter_keeps_its_promise_over_a_restart_of_its_engine() {
         "QUORATE.SET heartbeat_interval 5ms election_timeout_min 10ms election_timeout_max 20ms";
     assert_eq!(run(leader, line).await, Reply::Ok);
     let others: Vec<_> = nodes.iter().filter(|node| !leads(node)).collect();
-    let is_quick =
-        |node: &&TestNode| node.consensus.shared.engines.timing().heartbeat.as_millis() == 5;
+    let is_quick = |node: &&TestNode| {
+        node.consensus.shared.replica.engines.timing().heartbeat.as_millis() == 5
+    };
     look_until(Duration::from_millis(1), "the new times", || others.iter().all(is_quick)).await;
     network.isolate(leader.candidate.placement.address);
     look_until(Duration::from_millis(1), "another leader", || others.iter().any(leads)).await;
-    assert!(leader.consensus.shared.confirm_by_lease().await.is_none());
+    assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_none());
 }
 
 #[tokio::test(start_paused = true)]
@@ -222,7 +228,7 @@ async fn a_follower_that_cannot_read_entries_says_so_until_it_gets_on() {
     let nodes = group(&network).await;
     let leader = nodes.iter().find(leads).unwrap();
     let follower = nodes.iter().find(|node| !leads(node)).unwrap();
-    let links = &leader.consensus.shared.links;
+    let links = &leader.consensus.shared.replica.links;
     let peer = links.peer(follower.candidate.node, &follower.candidate.placement);
     for (class, what) in [(Class::Append, "log entries"), (Class::Snapshot, "a snapshot")] {
         let (mut sender, ..) = links.transport.open(&peer, links.purpose(class)).await.unwrap();
@@ -239,7 +245,7 @@ async fn a_leader_refuses_a_forwarded_write_that_it_cannot_read() {
     let nodes = group(&network).await;
     let leader = nodes.iter().find(leads).unwrap();
     let follower = nodes.iter().find(|node| !leads(node)).unwrap();
-    let links = &follower.consensus.shared.links;
+    let links = &follower.consensus.shared.replica.links;
     let peer = links.peer(leader.candidate.node, &leader.candidate.placement);
     let opened = links.transport.open(&peer, links.purpose(Class::Forward)).await;
     let (mut sender, mut receiver, _) = opened.unwrap();
@@ -259,8 +265,10 @@ async fn a_restarted_engine_promises_nothing_before_it_has_heard_its_leader() {
     network.isolate(follower.candidate.placement.address);
     let shared = &follower.consensus.shared;
     let slow = configured(Setting::HeartbeatInterval, "100ms").configured;
-    shared.state.followed.send_modify(|followed| followed.in_effect = slow);
-    until("the new times", || shared.engines.timing() == Timing::of(&slow)).await;
-    let Answer::GivenVote { holds_for, .. } = shared.tell_vote().await else { panic!("no vote") };
+    shared.replica.state.followed.send_modify(|followed| followed.in_effect = slow);
+    until("the new times", || shared.replica.engines.timing() == Timing::of(&slow)).await;
+    let Answer::GivenVote { holds_for, .. } = shared.requests.tell_vote().await else {
+        panic!("no vote")
+    };
     assert_eq!(holds_for, Duration::ZERO);
 }

@@ -62,7 +62,8 @@ impl Machines {
 /// Gives what a leader reads first after its pause, during which the others have replaced `old` by `new`.
 fn first_read_after_a_pause(leader_lease: bool) -> Reply {
     let mut machines = Machines::three(&Config { leader_lease, ..Config::default() });
-    let leader = machines.nodes.iter().position(|node| node.consensus.shared.is_leader()).unwrap();
+    let leader =
+        machines.nodes.iter().position(|node| node.consensus.shared.replica.is_leader()).unwrap();
     machines.run(leader, |node| async move {
         write(&node, "f", "old").await.unwrap();
         assert_eq!(read(&node, "f").await, bulk("old"));

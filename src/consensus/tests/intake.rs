@@ -39,24 +39,24 @@ async fn a_snapshot_of_what_is_in_the_log_takes_nothing_back() {
     let node = node(&MemoryNetwork::new(1), 1).await;
     let shared = &node.consensus.shared;
     let mut begun = None;
-    let mut intake = Intake::new(shared, &mut begun);
+    let mut intake = Intake::new(&shared.replica, &mut begun);
     let ids: Vec<(u64, u64)> = (0..=10).map(|index| (3, index)).collect();
     let entries = request(4, &ids);
     let entries = AppendEntriesRequest { prev_log_id: None, leader_commit: None, ..entries };
     let vote = entries.vote;
     intake.append(entries).await.unwrap();
-    until("the entries", || shared.log.last_index() == 10).await;
+    until("the entries", || shared.replica.log.last_index() == 10).await;
     let meta = SnapshotMeta { last_log_id: Some(id(3, 5)), ..SnapshotMeta::default() };
     intake.begin(vote, meta, 0).unwrap();
-    for chunk in shared.state.with(crate::keyspace::Keyspace::snapshot).chunks() {
+    for chunk in shared.replica.state.with(crate::keyspace::Keyspace::snapshot).chunks() {
         intake.chunk(&chunk).unwrap();
     }
     intake.install().await.unwrap();
-    until("what it holds", || shared.state.applied_index() == 5).await;
-    assert_eq!((shared.log.last_index(), shared.snapshot_index()), (10, 0));
+    until("what it holds", || shared.replica.state.applied_index() == 5).await;
+    assert_eq!((shared.replica.log.last_index(), shared.replica.snapshot_index()), (10, 0));
     let more = AppendEntriesRequest { prev_log_id: Some(id(3, 10)), ..request(4, &[(4, 11)]) };
     intake.append(more).await.unwrap();
-    until("what is behind it", || shared.state.applied_index() == 11).await;
+    until("what is behind it", || shared.replica.state.applied_index() == 11).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -66,7 +66,7 @@ async fn a_snapshot_of_what_is_in_the_log_is_taken_once_the_log_is_durable() {
     let node = node_of(&network, 1, Config::default(), &Place::Nowhere, store).await;
     let shared = &node.consensus.shared;
     let mut begun = None;
-    let mut intake = Intake::new(shared, &mut begun);
+    let mut intake = Intake::new(&shared.replica, &mut begun);
     let first = request(4, &[(3, 0)]);
     let first = AppendEntriesRequest { prev_log_id: None, leader_commit: None, ..first };
     let vote = first.vote;
@@ -76,10 +76,10 @@ async fn a_snapshot_of_what_is_in_the_log_is_taken_once_the_log_is_durable() {
     let ids: Vec<(u64, u64)> = (1..=10).map(|index| (3, index)).collect();
     let more = AppendEntriesRequest { prev_log_id: Some(id(3, 0)), ..request(4, &ids) };
     intake.append(AppendEntriesRequest { leader_commit: None, ..more }).await.unwrap();
-    until("the entries", || shared.log.last_index() == 10).await;
+    until("the entries", || shared.replica.log.last_index() == 10).await;
     let meta = SnapshotMeta { last_log_id: Some(id(3, 5)), ..SnapshotMeta::default() };
     intake.begin(vote, meta, 0).unwrap();
-    for chunk in shared.state.with(crate::keyspace::Keyspace::snapshot).chunks() {
+    for chunk in shared.replica.state.with(crate::keyspace::Keyspace::snapshot).chunks() {
         intake.chunk(&chunk).unwrap();
     }
     assert!(intake.install().await.is_err());
@@ -106,27 +106,27 @@ async fn what_others_may_have_committed_stays_until_a_snapshot_has_it() {
     let node = node(&MemoryNetwork::new(1), 1).await;
     let shared = &node.consensus.shared;
     let witness = Arc::new(Truncations::default());
-    shared.log.stand().call(Arc::clone(&witness) as Arc<dyn Witness>);
+    shared.replica.log.stand().call(Arc::clone(&witness) as Arc<dyn Witness>);
     let mut begun = None;
-    let mut intake = Intake::new(shared, &mut begun);
+    let mut intake = Intake::new(&shared.replica, &mut begun);
     // The last three are of a leader that nobody followed any more; it could not know what is committed.
     let ids: Vec<(u64, u64)> = (0..8).map(|index| (3, index)).collect();
     let ids = [ids, vec![(4, 8), (4, 9), (4, 10)]].concat();
     let entries =
         AppendEntriesRequest { prev_log_id: None, leader_commit: None, ..request(4, &ids) };
     intake.append(entries).await.unwrap();
-    until("the entries", || shared.log.last_index() == 10).await;
+    until("the entries", || shared.replica.log.last_index() == 10).await;
     intake.close().await;
     let vote = Vote { leader_id: leader(5), committed: true };
     let meta = SnapshotMeta { last_log_id: Some(id(5, 9)), ..SnapshotMeta::default() };
     intake.begin(vote, meta, 0).unwrap();
-    for chunk in shared.state.with(crate::keyspace::Keyspace::snapshot).chunks() {
+    for chunk in shared.replica.state.with(crate::keyspace::Keyspace::snapshot).chunks() {
         intake.chunk(&chunk).unwrap();
     }
     intake.install().await.unwrap();
-    until("what it holds", || shared.state.applied_index() == 9).await;
+    until("what it holds", || shared.replica.state.applied_index() == 9).await;
     assert_eq!(*witness.0.lock(), [9]);
     let more = AppendEntriesRequest { prev_log_id: Some(id(5, 9)), ..request(5, &[(5, 10)]) };
     intake.append(more).await.unwrap();
-    until("what is behind it", || shared.state.applied_index() == 10).await;
+    until("what is behind it", || shared.replica.state.applied_index() == 10).await;
 }

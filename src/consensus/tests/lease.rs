@@ -11,7 +11,7 @@ pub(super) async fn group(network: &MemoryNetwork) -> Vec<TestNode> {
         nodes.push(node(network, number).await);
     }
     form(&nodes).await;
-    let voters = |node: &TestNode| node.consensus.shared.voters().len();
+    let voters = |node: &TestNode| node.consensus.shared.replica.voters().len();
     until("voters", || nodes.iter().all(|node| voters(node) == 3)).await;
     nodes
 }
@@ -27,7 +27,7 @@ pub(super) fn place(node: &TestNode) -> SocketAddr {
 /// Has the leader ask its voters, if it has no lease.
 async fn take(leader: &TestNode) {
     leader.consensus.confirm_read().await.unwrap();
-    assert!(leader.consensus.shared.confirm_by_lease().await.is_some());
+    assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_some());
 }
 
 #[tokio::test(start_paused = true)]
@@ -45,7 +45,7 @@ async fn a_leader_asks_nobody_while_its_lease_holds() {
     let begun = Instant::now();
     while begun.elapsed() < Duration::from_secs(1) {
         assert!(
-            leader.consensus.shared.confirm_by_lease().await.is_some(),
+            leader.consensus.shared.requests.confirm_by_lease().await.is_some(),
             "{:?}",
             begun.elapsed()
         );
@@ -67,7 +67,7 @@ async fn the_lease_of_a_leader_that_is_cut_off_is_over_before_another_leads() {
             assert!(cut.elapsed() < PATIENCE);
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert!(old.consensus.shared.confirm_by_lease().await.is_none());
+        assert!(old.consensus.shared.requests.confirm_by_lease().await.is_none());
     }
 }
 
@@ -80,13 +80,13 @@ async fn a_leader_that_hands_over_has_no_lease_again() {
     let other = nodes.iter().find(|node| place(node) != place(leader)).unwrap();
     // The other never hears of it.
     network.cut(place(leader), place(other));
-    assert!(leader.consensus.shared.transfer_to(other.candidate.node).await);
-    assert!(leader.consensus.shared.confirm_by_lease().await.is_none());
+    assert!(leader.consensus.shared.replica.transfer_to(other.candidate.node).await);
+    assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_none());
     let (begun, mut confirmed) = (Instant::now(), false);
     while leads(&leader) && begun.elapsed() < Duration::from_secs(1) {
         // The voters confirm its reads, which would give it another one.
-        confirmed |= leader.consensus.shared.index_of_majority().await.is_some();
-        assert!(leader.consensus.shared.confirm_by_lease().await.is_none());
+        confirmed |= leader.consensus.shared.requests.index_of_majority().await.is_some();
+        assert!(leader.consensus.shared.requests.confirm_by_lease().await.is_none());
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     assert!(confirmed);
@@ -100,8 +100,8 @@ async fn only_an_election_in_the_next_term_goes_by_the_word_of_a_leader() {
     take(leader).await;
     let voter = nodes.iter().find(|node| place(node) != place(leader)).unwrap();
     let shared = &voter.consensus.shared;
-    let own = shared.log.vote().unwrap();
-    let last = shared.last_log_id().await;
+    let own = shared.replica.log.vote().unwrap();
+    let last = shared.replica.last_log_id().await;
     let ask = async |term: u64| {
         // Of the leaders of one term the one with the greatest id counts.
         let vote = openraft::vote::RaftVote::from_leader_id(
@@ -112,10 +112,15 @@ async fn only_an_election_in_the_next_term_goes_by_the_word_of_a_leader() {
             false,
         );
         let request = VoteRequest { leadership_transfer: true, ..VoteRequest::new(vote, last) };
-        let peer =
-            leader.consensus.shared.links.peer(voter.candidate.node, &voter.candidate.placement);
+        let peer = leader
+            .consensus
+            .shared
+            .replica
+            .links
+            .peer(voter.candidate.node, &voter.candidate.placement);
         let call = Call::Vote(request);
-        let answer = leader.consensus.shared.links.call(&peer, &call, PATIENCE).await.unwrap();
+        let answer =
+            leader.consensus.shared.replica.links.call(&peer, &call, PATIENCE).await.unwrap();
         let Answer::Vote(response) = answer else { panic!("{answer:?}") };
         response.vote_granted
     };

@@ -204,13 +204,13 @@ async fn attempts_that_come_to_nothing_leave_nothing_that_hinders_the_next() {
     let stranger = NodeId::from_random(77);
     // More often than streams may be open on one link.
     for _ in 0..80 {
-        let promised = shared.first_promise.promise(shared, stranger, elsewhere);
+        let promised = shared.first_promise.promise(&shared.replica, stranger, elsewhere);
         assert!(matches!(promised, Answer::Done));
         let began = Instant::now();
         first.consensus.step_towards_cluster(&others, expect).await;
         assert!(began.elapsed() < Duration::from_secs(1), "an attempt took {:?}", began.elapsed());
     }
-    shared.first_promise.withdraw(shared, elsewhere);
+    shared.first_promise.withdraw(&shared.replica, elsewhere);
     form(&nodes).await;
 }
 
@@ -299,7 +299,8 @@ async fn the_log_stays_bounded_and_a_late_comer_gets_a_snapshot() {
         assert_eq!(read(&late, &format!("f{round}")).await, bulk(&value));
     }
     assert_eq!(write(&late, "own", "v").await, Ok(vec![Reply::Integer(1)]));
-    let digest = |node: &TestNode| node.consensus.shared.state.with(|k| k.snapshot().digest());
+    let digest =
+        |node: &TestNode| node.consensus.shared.replica.state.with(|k| k.snapshot().digest());
     let applied = |node: &TestNode| node.consensus.status().applied;
     until("the same position", || applied(&first) == applied(&late)).await;
     assert_eq!(digest(&first), digest(&late));
@@ -391,11 +392,11 @@ async fn a_leader_that_was_told_of_a_session_that_is_over_opens_another() {
     node.consensus.form_alone().await.unwrap();
     until("a session", || node.consensus.session().is_some()).await;
     let shared = &node.consensus.shared;
-    let over = shared.state.pending.session().unwrap();
-    shared.state.pending.begin_session(7);
-    let ended = shared.propose(Action::Expire { session: over });
+    let over = shared.replica.state.pending.session().unwrap();
+    shared.replica.state.pending.begin_session(7);
+    let ended = shared.requests.propose(Action::Expire { session: over });
     assert!(matches!(ended.await, Answer::Done));
-    shared.state.pending.announce_session(7, over);
+    shared.replica.state.pending.announce_session(7, over);
     until("another session", || node.consensus.session().is_some_and(|own| own != over)).await;
     assert_eq!(write(&node, "f", "v").await, Ok(vec![Reply::Integer(1)]));
 }
@@ -405,30 +406,34 @@ async fn a_leader_disowns_no_session_that_it_has_yet_to_apply() {
     let network = MemoryNetwork::new(1);
     let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
     form(&nodes).await;
-    nodes.iter().for_each(|node| node.consensus.shared.memory.rest());
+    nodes.iter().for_each(|node| node.consensus.shared.voters.memory.rest());
     let (old, mut others): (Vec<_>, Vec<_>) =
         nodes.iter().partition(|node| node.consensus.status().role == Role::Leader);
     let (old, next, third) = (old[0], others.remove(0), others.remove(0));
     let (at, closely) =
         (|node: &TestNode| node.candidate.placement.address, Duration::from_millis(1));
-    third.consensus.shared.raft().runtime_config().elect(false);
+    third.consensus.shared.replica.raft().runtime_config().elect(false);
     // The entry arrives; that it is committed is not told.
     network.cut(at(next), at(old));
     network.cut(at(third), at(old));
     let (id, placement) = (NodeId::from_random(9), Placement::new("guest", address(9)));
     let proposing = old.consensus.shared.clone();
-    let session = SessionId(proposing.log.last_index() + 1);
-    tokio::spawn(async move { proposing.open_session(9, id, placement).await });
-    look_until(closely, "its entry", || next.consensus.shared.log.last_index() >= session.0).await;
+    let session = SessionId(proposing.replica.log.last_index() + 1);
+    tokio::spawn(async move { proposing.requests.open_session(9, id, placement).await });
+    look_until(closely, "its entry", || {
+        next.consensus.shared.replica.log.last_index() >= session.0
+    })
+    .await;
     network.isolate(at(old));
     // Nor does the next leader commit anything in the moment in which it is elected.
     let slow = Link { delay: Duration::from_millis(50), ..Link::default() };
     network.set_link(at(third), at(next), slow);
-    look_until(closely, "its election", || next.consensus.shared.is_leader()).await;
+    look_until(closely, "its election", || next.consensus.shared.replica.is_leader()).await;
     network.isolate(at(third));
     let next = &next.consensus.shared;
-    let is_applied = || next.state.with(|keyspace| keyspace.sessions().contains_key(&session));
-    let renew = || next.renew_session(session);
+    let is_applied =
+        || next.replica.state.with(|keyspace| keyspace.sessions().contains_key(&session));
+    let renew = || next.requests.renew_session(session);
     for _ in 0..100 {
         assert!(!is_applied() && matches!(renew(), Answer::NotLeader { .. }));
         tokio::time::sleep(Duration::from_millis(1)).await;
@@ -444,33 +449,38 @@ async fn a_session_that_speaks_while_another_is_ended_stays() {
     let network = MemoryNetwork::new(1);
     let nodes = [node(&network, 1).await, node(&network, 2).await, node(&network, 3).await];
     form(&nodes).await;
-    nodes.iter().for_each(|node| node.consensus.shared.memory.rest());
+    nodes.iter().for_each(|node| node.consensus.shared.voters.memory.rest());
     let leader = nodes.iter().find(|node| node.consensus.status().role == Role::Leader).unwrap();
     let shared = &leader.consensus.shared;
     let mut guests = Vec::new();
     for number in [8, 9] {
         let (id, placement) = (NodeId::from_random(number), Placement::new("guest", address(9)));
-        let opened = shared.open_session(number, id, placement).await;
+        let opened = shared.requests.open_session(number, id, placement).await;
         let Answer::Opened { session } = opened else { panic!("{opened:?}") };
         guests.push(session);
     }
     // From now on both are silent; and it takes a while to end one.
-    until("them", || guests.iter().all(|guest| shared.session_clocks.heard(*guest).is_some()))
-        .await;
-    guests.iter().for_each(|guest| shared.session_clocks.hear(*guest));
+    until("them", || {
+        guests.iter().all(|guest| shared.requests.session_clocks.heard(*guest).is_some())
+    })
+    .await;
+    guests.iter().for_each(|guest| shared.requests.session_clocks.hear(*guest));
     let slow = Link { delay: Duration::from_millis(20), ..Link::default() };
     let at = |node: &TestNode| node.candidate.placement.address;
     nodes.iter().for_each(|node| network.set_link(at(leader), at(node), slow));
     let closely = Duration::from_millis(1);
-    let is_silent =
-        || shared.session_clocks.heard(guests[0]) > Some(shared.timing().session_timeout);
+    let is_silent = || {
+        shared.requests.session_clocks.heard(guests[0])
+            > Some(shared.replica.timing().session_timeout)
+    };
     look_until(closely, "their time", is_silent).await;
-    let begun = shared.log.last_index();
-    look_until(closely, "the end of one", || shared.log.last_index() > begun).await;
-    let is_open = |guest| shared.state.with(|keyspace| keyspace.sessions().contains_key(&guest));
+    let begun = shared.replica.log.last_index();
+    look_until(closely, "the end of one", || shared.replica.log.last_index() > begun).await;
+    let is_open =
+        |guest| shared.replica.state.with(|keyspace| keyspace.sessions().contains_key(&guest));
     assert!(is_open(guests[0]) && is_open(guests[1]));
     for _ in 0..100 {
-        shared.session_clocks.hear(guests[1]);
+        shared.requests.session_clocks.hear(guests[1]);
         tokio::time::sleep(Duration::from_millis(10)).await;
         assert!(is_open(guests[1]));
     }
@@ -487,7 +497,7 @@ async fn megabytes_of_state_cross_a_slow_and_lossy_link_and_replication_goes_on(
     for round in 0..ROUNDS {
         write(&nodes[0], &format!("f{round}"), &value).await.unwrap();
     }
-    let is_short = |node: &TestNode| node.consensus.shared.log.purged().is_some();
+    let is_short = |node: &TestNode| node.consensus.shared.replica.log.purged().is_some();
     until("logs without their beginnings", || nodes.iter().all(is_short)).await;
     let bad = Link {
         delay: Duration::from_millis(10),

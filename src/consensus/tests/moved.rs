@@ -45,7 +45,8 @@ async fn a_moved_node_keeps_its_session_and_its_old_lock_proves_nothing() {
     }
     until("a session", || moved.consensus.session().is_some()).await;
     let session = moved.consensus.session().unwrap();
-    until("a void lock", || neighbour.shared.links.host.evidence(id) == Evidence::Unknown).await;
+    until("a void lock", || neighbour.shared.replica.links.host.evidence(id) == Evidence::Unknown)
+        .await;
     // A neighbour of release 0.2.0 reports it dead all the same.
     for node in nodes.iter().filter(|it| it.consensus.with_state(Keyspace::level) < Level::V0_3) {
         deaths::take(&node.consensus.shared, session, true).await;
@@ -68,8 +69,8 @@ async fn led_by_a_neighbour(
     form(&nodes).await;
     until("all sessions", || nodes.iter().all(|it| it.consensus.status().sessions == 3)).await;
     for heir in [&nodes[1], &nodes[2]] {
-        let leader = nodes.iter().find(|node| node.consensus.shared.is_leader()).unwrap();
-        let raft = leader.consensus.shared.raft();
+        let leader = nodes.iter().find(|node| node.consensus.shared.replica.is_leader()).unwrap();
+        let raft = leader.consensus.shared.replica.raft();
         raft.trigger().transfer_leader(heir.candidate.node).await.unwrap();
         let follows = |node: &TestNode| node.consensus.status().leader == Some(heir.candidate.node);
         until("another leader", || nodes.iter().all(follows)).await;
@@ -83,7 +84,7 @@ async fn a_durable_leader_that_dies_right_after_its_election_is_succeeded_withou
     let (network, host) = (MemoryNetwork::new(1), MemoryHost::default());
     let [neighbour, other, killed] = led_by_a_neighbour(&network, &host, &SimDisk::new()).await;
     for node in [&neighbour, &other] {
-        node.consensus.shared.raft().runtime_config().elect(false);
+        node.consensus.shared.replica.raft().runtime_config().elect(false);
     }
     network.isolate(address(3));
     host.kill(killed.candidate.node);
@@ -96,7 +97,7 @@ async fn an_old_lock_forces_no_election_against_a_leader_that_has_moved() {
     let [neighbour, _other, killed] = led_by_a_neighbour(&network, &host, &disk).await;
     let (id, term) = (killed.candidate.node, neighbour.consensus.status().term);
     let neighbour = &neighbour.consensus;
-    neighbour.shared.raft().runtime_config().elect(false);
+    neighbour.shared.replica.raft().runtime_config().elect(false);
     // Without a quorum, the session of the killed process stays open.
     network.isolate(address(2));
     network.isolate(address(3));
@@ -111,7 +112,7 @@ async fn an_old_lock_forces_no_election_against_a_leader_that_has_moved() {
     let is_elected = || {
         // As if its lock file could not be removed.
         drop(Place::Memory(host.clone()).hold(id, true).unwrap());
-        moved.consensus.shared.is_leader()
+        moved.consensus.shared.replica.is_leader()
     };
     look_until(Duration::from_millis(1), "the moved node to lead", is_elected).await;
     let term = moved.consensus.status().term;

@@ -19,7 +19,7 @@ use crate::transport::{Link, MemoryNetwork};
 /// Starts a node that joins the cluster of `member`.
 async fn join(network: &MemoryNetwork, number: u8, member: &TestNode, config: Config) -> TestNode {
     let node = node_with(network, number, config).await;
-    node.consensus.shared.memory.rest();
+    node.consensus.shared.voters.memory.rest();
     let formation = member.consensus.formation();
     assert!(formation.is_some());
     let known = Candidate { formation, ..member.candidate.clone() };
@@ -33,7 +33,7 @@ async fn voters(network: &MemoryNetwork, count: u8, config: &Config) -> Vec<Test
         nodes.push(node_with(network, number, config.clone()).await);
     }
     // These scenarios move the votes by themselves.
-    nodes.iter().for_each(|node| node.consensus.shared.memory.rest());
+    nodes.iter().for_each(|node| node.consensus.shared.voters.memory.rest());
     form(&nodes).await;
     nodes
 }
@@ -51,7 +51,8 @@ fn by_id(nodes: &[TestNode], id: NodeId) -> &TestNode {
 async fn until_equal<'a>(nodes: impl Iterator<Item = &'a TestNode> + Clone) {
     let applied = || nodes.clone().map(|n| n.consensus.status().applied).collect::<BTreeSet<_>>();
     until("the same position", || applied().len() == 1).await;
-    let digest = |node: &TestNode| node.consensus.shared.state.with(|k| k.snapshot().digest());
+    let digest =
+        |node: &TestNode| node.consensus.shared.replica.state.with(|k| k.snapshot().digest());
     assert_eq!(nodes.map(digest).collect::<BTreeSet<_>>().len(), 1);
 }
 
@@ -192,7 +193,7 @@ async fn with_much_state(network: &MemoryNetwork, count: u8) -> Vec<TestNode> {
     for round in 0..12 {
         write(&nodes[0], &format!("f{round}"), &value).await.unwrap();
     }
-    let is_short = |node: &TestNode| node.consensus.shared.log.purged().is_some();
+    let is_short = |node: &TestNode| node.consensus.shared.replica.log.purged().is_some();
     until("a log without its beginning", || nodes.iter().all(is_short)).await;
     network.set_default(Link { delay: Duration::from_millis(20), ..Link::default() });
     nodes
@@ -205,7 +206,8 @@ async fn a_snapshot_goes_on_where_the_stream_broke() {
     let observer = join(&network, 9, &nodes[0], small()).await;
     let chunks = || observer.consensus.status().chunks;
     until("some chunks", || chunks() >= 3).await;
-    let whole = nodes[0].consensus.shared.state.with(|k| k.snapshot().chunks().count() as u64);
+    let whole =
+        nodes[0].consensus.shared.replica.state.with(|k| k.snapshot().chunks().count() as u64);
     assert!(chunks() < whole, "{} of {whole}", chunks());
     network.isolate(observer.candidate.placement.address);
     until("a broken stream", || observer.consensus.status().follows.is_none()).await;
@@ -244,7 +246,7 @@ async fn snapshots_come_over_a_link_on_which_a_chunk_takes_longer_than_they_may_
     for round in 0..4 {
         write(leader(&nodes), &format!("f{round}"), &value).await.unwrap();
     }
-    let purged = || leader(&nodes).consensus.shared.log.purged();
+    let purged = || leader(&nodes).consensus.shared.replica.log.purged();
     let is_short = || purged().is_some_and(|id| id.index() > before);
     until("a log that the voter cannot go on from", is_short).await;
     // Half a MiB takes 13 s.
@@ -287,7 +289,7 @@ async fn a_voter_that_is_removed_goes_on_as_an_observer() {
     let stop = load(leader(&nodes));
     let removed = nodes.iter().find(|n| n.consensus.status().role == Role::Follower).unwrap();
     let change = ChangeMembers::RemoveVoters([removed.candidate.node].into());
-    leader(&nodes).consensus.shared.raft().change_membership(change, false).await.unwrap();
+    leader(&nodes).consensus.shared.replica.raft().change_membership(change, false).await.unwrap();
     until_fed([removed].into_iter()).await;
     write(removed, "own", "v").await.unwrap();
     assert_eq!(read(removed, "own").await, bulk("v"));
@@ -303,7 +305,8 @@ async fn a_voter_that_was_removed_while_it_was_away_finds_out_by_following() {
     let removed = nodes.iter().find(|n| n.consensus.status().role == Role::Follower).unwrap();
     network.isolate(removed.candidate.placement.address);
     let change = ChangeMembers::RemoveVoters([removed.candidate.node].into());
-    let change = leader(&nodes).consensus.shared.raft().change_membership(change, false).await;
+    let change =
+        leader(&nodes).consensus.shared.replica.raft().change_membership(change, false).await;
     change.unwrap();
     for round in 0..20 {
         write(leader(&nodes), &format!("f{round}"), "v").await.unwrap();
@@ -328,7 +331,7 @@ async fn an_observer_under_load_becomes_a_voter_without_a_snapshot() {
     let own = load(&observer);
     tokio::time::sleep(Duration::from_millis(200)).await;
     let (id, placement) = (observer.candidate.node, observer.candidate.placement.clone());
-    let raft = leader(&nodes).consensus.shared.raft();
+    let raft = leader(&nodes).consensus.shared.replica.raft();
     let joined = timeout(PATIENCE, raft.add_learner(id, placement, true)).await.unwrap();
     joined.unwrap();
     let change = ChangeMembers::AddVoterIds([id].into());
@@ -339,7 +342,7 @@ async fn an_observer_under_load_becomes_a_voter_without_a_snapshot() {
     assert!(stop().await > 0 && own().await > 0);
     until_equal(nodes.iter().chain([&observer])).await;
     let status = observer.consensus.status();
-    assert_eq!((status.chunks, observer.consensus.shared.snapshot_index()), (0, 0));
+    assert_eq!((status.chunks, observer.consensus.shared.replica.snapshot_index()), (0, 0));
 }
 
 #[tokio::test(start_paused = true)]
@@ -348,13 +351,14 @@ async fn a_removed_voter_that_stood_for_election_comes_back_as_an_observer() {
     let nodes = voters(&network, 3, &Config::default()).await;
     let removed = nodes.iter().find(|n| n.consensus.status().role == Role::Follower).unwrap();
     network.isolate(removed.candidate.placement.address);
-    let raft = removed.consensus.shared.raft();
+    let raft = removed.consensus.shared.replica.raft();
     for _ in 0..3 {
         raft.trigger().elect(false).await.unwrap();
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
     let change = ChangeMembers::RemoveVoters([removed.candidate.node].into());
-    let change = leader(&nodes).consensus.shared.raft().change_membership(change, false).await;
+    let change =
+        leader(&nodes).consensus.shared.replica.raft().change_membership(change, false).await;
     change.unwrap();
     write(leader(&nodes), "f", "v").await.unwrap();
     let before = leader(&nodes).consensus.status().term;

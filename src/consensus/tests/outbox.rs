@@ -30,11 +30,12 @@ impl Bench {
         nodes.sort_by_key(|node| !leads(&node));
         let shared = &nodes[LEADER].consensus.shared;
         let [needed, spare] = [NEEDED, SPARE].map(|place| {
-            let (links, state) = (Arc::clone(&shared.links), Arc::clone(&shared.state));
+            let (links, state) =
+                (Arc::clone(&shared.replica.links), Arc::clone(&shared.replica.state));
             Outbox::new(links, state, nodes[place].candidate.node, can_commit)
         });
         let sessions = [LEADER, NEEDED, SPARE].map(|at| nodes[at].consensus.session().unwrap());
-        let vote = shared.log.vote().unwrap();
+        let vote = shared.replica.log.vote().unwrap();
         let mut bench = Self { vote, sessions, needed, spare, _nodes: nodes };
         let first = bench.request(1000, LEADER, 1);
         for outbox in [&mut bench.needed, &mut bench.spare] {

@@ -16,7 +16,8 @@ async fn group(network: &MemoryNetwork, size: u8) -> Vec<TestNode> {
     }
     form(&nodes).await;
     let voters = usize::from(size.min(5));
-    until("voters", || nodes.iter().all(|node| shared(node).voters().len() == voters)).await;
+    until("voters", || nodes.iter().all(|node| shared(node).replica.voters().len() == voters))
+        .await;
     nodes
 }
 
@@ -32,7 +33,7 @@ fn ranked(nodes: &[TestNode]) -> (&TestNode, Vec<&TestNode>) {
 }
 
 async fn index(leader: &TestNode, asker: &TestNode, vote: Option<Vote>) -> Option<u64> {
-    shared(leader).index_between_two(shared(asker).node, vote).await
+    shared(leader).requests.index_between_two(shared(asker).replica.node, vote).await
 }
 
 #[tokio::test(start_paused = true)]
@@ -42,15 +43,15 @@ async fn a_voter_of_three_and_its_leader_know_without_the_third() {
     let (leader, others) = ranked(&nodes);
     write(others[0], "f", "1").await.unwrap();
     let asker = others[1];
-    let vote = shared(asker).given_vote();
+    let vote = shared(asker).requests.given_vote();
     let found = index(leader, asker, vote).await.unwrap();
-    assert!(found >= shared(others[0]).state.applied_index());
+    assert!(found >= shared(others[0]).replica.state.applied_index());
     assert_eq!(read(asker, "f").await, bulk("1"));
     assert_eq!(index(leader, asker, None).await, None, "it has no vote, or does not say");
     let stranger = NodeId::from_random(9);
-    assert_eq!(shared(leader).index_between_two(stranger, vote).await, None);
+    assert_eq!(shared(leader).requests.index_between_two(stranger, vote).await, None);
     assert_eq!(index(asker, leader, vote).await, None, "the one that is asked does not lead");
-    let later = Vote::new_committed(vote.unwrap().leader_id.term + 1, shared(leader).node);
+    let later = Vote::new_committed(vote.unwrap().leader_id.term + 1, shared(leader).replica.node);
     assert_eq!(index(leader, asker, Some(later)).await, None, "it leads in another term");
 }
 
@@ -61,7 +62,7 @@ async fn two_of_five_are_no_majority() {
     let (leader, others) = ranked(&nodes);
     write(leader, "f", "1").await.unwrap();
     for asker in others {
-        assert_eq!(index(leader, asker, shared(asker).given_vote()).await, None);
+        assert_eq!(index(leader, asker, shared(asker).requests.given_vote()).await, None);
         assert_eq!(read(asker, "f").await, bulk("1"));
     }
 }
@@ -71,13 +72,13 @@ async fn a_leader_that_others_have_replaced_gives_no_index_to_them() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network, 3).await;
     let (old, others) = ranked(&nodes);
-    let before = shared(others[0]).given_vote();
+    let before = shared(others[0]).requests.given_vote();
     network.isolate(old.candidate.placement.address);
     let leads = |node: &&TestNode| node.consensus.status().role == Role::Leader;
     until("another leader", || others.iter().any(leads)).await;
     write(others[0], "f", "new").await.unwrap();
     for asker in &others {
-        let vote = shared(asker).given_vote();
+        let vote = shared(asker).requests.given_vote();
         assert_ne!(vote, before);
         assert_eq!(index(old, asker, vote).await, None);
     }
@@ -89,7 +90,7 @@ async fn acknowledgements_from_before_an_election_confirm_no_read() {
     let nodes = group(&network, 3).await;
     let (old, others) = ranked(&nodes);
     // The first entry that a leader writes by itself.
-    let knows_time = |node: &TestNode| shared(node).state.with(Keyspace::offset).is_some();
+    let knows_time = |node: &TestNode| shared(node).replica.state.with(Keyspace::offset).is_some();
     until("Unix time", || nodes.iter().all(knows_time)).await;
     let place = |node: &TestNode| node.candidate.placement.address;
     let began = Instant::now();
@@ -101,7 +102,7 @@ async fn acknowledgements_from_before_an_election_confirm_no_read() {
         let consensus = old.consensus.clone();
         async move { consensus.submit(vec![hset("f", "old")]).await }
     });
-    let has = |node: &TestNode| shared(node).log.last_index();
+    let has = |node: &TestNode| shared(node).replica.log.last_index();
     let before = has(others[0]);
     until("the entry", || others.iter().all(|other| has(other) > before)).await;
     others.iter().for_each(|other| network.cut(place(old), place(other)));
@@ -119,7 +120,7 @@ async fn acknowledgements_from_before_an_election_confirm_no_read() {
         let consensus = old.consensus.clone();
         async move { consensus.confirm_read().await.map(|at| consensus.read(at, &[hget("f")])) }
     });
-    until("the entry there", || shared(old).state.applied_index() > before).await;
+    until("the entry there", || shared(old).replica.state.applied_index() > before).await;
     tokio::time::sleep(Duration::from_millis(200)).await;
     network.reset_links();
     network.heal();
@@ -133,12 +134,12 @@ async fn a_majority_of_the_others_is_enough_and_less_is_not() {
     let nodes = group(&network, 5).await;
     let (leader, others) = ranked(&nodes);
     write(leader, "f", "1").await.unwrap();
-    let applied = shared(leader).state.applied_index();
+    let applied = shared(leader).replica.state.applied_index();
     for (cut_off, other) in others.iter().enumerate() {
-        let index = shared(leader).index_of_majority().await;
+        let index = shared(leader).requests.index_of_majority().await;
         // The leader may have added an entry of its own.
-        let is_right =
-            index.map(|index| (applied..=shared(leader).state.applied_index()).contains(&index));
+        let is_right = index
+            .map(|index| (applied..=shared(leader).replica.state.applied_index()).contains(&index));
         assert_eq!(is_right, (cut_off <= 2).then_some(true), "{cut_off} cut off");
         network.isolate(other.candidate.placement.address);
     }
@@ -149,16 +150,17 @@ async fn who_has_promised_to_follow_another_formation_confirms_nothing() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network, 3).await;
     let (leader, others) = ranked(&nodes);
-    assert!(shared(leader).index_of_majority().await.is_some());
-    let next = shared(leader).links.formation().next(7);
+    assert!(shared(leader).requests.index_of_majority().await.is_some());
+    let next = shared(leader).replica.links.formation().next(7);
     for other in others {
         shared(other)
+            .replica
             .yield_promise
-            .promise(&shared(other).links.host, shared(other).node, next)
+            .promise(&shared(other).replica.links.host, shared(other).replica.node, next)
             .unwrap();
-        assert_eq!(shared(other).given_vote(), None);
+        assert_eq!(shared(other).requests.given_vote(), None);
     }
-    assert_eq!(shared(leader).index_of_majority().await, None);
+    assert_eq!(shared(leader).requests.index_of_majority().await, None);
 }
 
 #[tokio::test(start_paused = true)]
@@ -168,7 +170,7 @@ async fn however_many_ask_at_once_they_share_few_rounds() {
     let (leader, _) = ranked(&nodes);
     let sent = network.trace().sent;
     let stranger = NodeId::from_random(9);
-    let ask = || read_index::answer(shared(leader), stranger, None);
+    let ask = || read_index::answer(&shared(leader).requests, stranger, None);
     for given in futures_util::future::join_all((0..1_000).map(|_| ask())).await {
         assert!(matches!(given, Answer::ReadIndex { .. }), "{given:?}");
     }

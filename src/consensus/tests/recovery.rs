@@ -42,7 +42,7 @@ impl World {
 }
 
 pub(super) fn epoch(node: &TestNode) -> u64 {
-    node.consensus.shared.links.formation().epoch
+    node.consensus.shared.replica.links.formation().epoch
 }
 
 /// Takes the steps that gossip would make the nodes take, until `ready` holds.
@@ -85,7 +85,7 @@ async fn of_two_processes_on_a_host_the_survivor_goes_on_with_every_write() {
         assert!(status.origin.unwrap().contains("1 of 2 voters"));
         until("the end of the dead one's session", || alive.consensus.status().sessions == 1).await;
         assert!(killed.elapsed() < Duration::from_secs(1), "{:?}", killed.elapsed());
-        assert!(alive.consensus.shared.running().is_ok());
+        assert!(alive.consensus.shared.replica.running().is_ok());
     }
 }
 
@@ -94,7 +94,7 @@ async fn a_node_that_has_yet_to_catch_up_does_not_go_on_with_the_voters_of_the_p
     let world = World::new();
     let (voter, late) = (world.node(1).await, world.node(2).await);
     voter.consensus.form_alone().await.unwrap();
-    voter.consensus.shared.memory.rest();
+    voter.consensus.shared.voters.memory.rest();
     let value = "x".repeat(512 * 1024);
     for round in 0..40 {
         write(&voter, &format!("f{round}"), &value).await.unwrap();
@@ -103,7 +103,7 @@ async fn a_node_that_has_yet_to_catch_up_does_not_go_on_with_the_voters_of_the_p
     let formation = voter.consensus.formation();
     let known = Candidate { formation, ..voter.candidate.clone() };
     late.consensus.step_towards_cluster(std::slice::from_ref(&known), None).await;
-    let has = || late.consensus.shared.log.size().0;
+    let has = || late.consensus.shared.replica.log.size().0;
     until("some of the log", || has() > 5).await;
     assert!(has() < 40, "{}", has());
     world.kill(&voter);
@@ -167,7 +167,7 @@ async fn a_node_that_follows_does_not_go_back_to_an_older_epoch_or_form_another(
     let shared = &node.consensus.shared;
     let old = FormationId::first(7);
     let next = old.next(8);
-    shared.links.set_formation(next);
+    shared.replica.links.set_formation(next);
     let other = Candidate {
         node: NodeId::from_random(2),
         placement: Placement::new("other", address(2)),
@@ -176,8 +176,8 @@ async fn a_node_that_follows_does_not_go_back_to_an_older_epoch_or_form_another(
     };
     let expect = Some(Expect { nodes: 2, voters: 2 });
     node.consensus.step_towards_cluster(&[other], expect).await;
-    assert_eq!(shared.links.formation(), next);
-    assert!(!shared.is_formed());
+    assert_eq!(shared.replica.links.formation(), next);
+    assert!(!shared.replica.is_formed());
 }
 
 #[tokio::test(start_paused = true)]
@@ -209,7 +209,7 @@ async fn without_locks_nobody_goes_on_until_an_operator_says_so() {
     gossip_until("a session", &back, || nodes[1].consensus.session().is_some()).await;
     assert_eq!(read(&nodes[1], "g").await, bulk("v"));
     assert_eq!(write(&nodes[1], "h", "v").await, Ok(vec![Reply::Integer(1)]));
-    assert!(nodes[1].consensus.shared.running().is_ok());
+    assert!(nodes[1].consensus.shared.replica.running().is_ok());
 }
 
 #[tokio::test(start_paused = true)]
@@ -245,7 +245,7 @@ async fn the_session_of_a_dead_process_ends_at_once() {
     let killed = Instant::now();
     until("two sessions", || alive.consensus.status().sessions == 2).await;
     assert!(killed.elapsed() < Duration::from_millis(200), "{:?}", killed.elapsed());
-    assert!(alive.consensus.shared.is_gone(dead.candidate.node));
+    assert!(alive.consensus.shared.voters.is_gone(dead.candidate.node));
     assert_eq!(epoch(alive), 1, "a majority lives");
 }
 
@@ -280,7 +280,7 @@ async fn the_voter_with_most_succeeds_a_dead_leader_whoever_sees_to_it() {
         let place = |node: &TestNode| node.candidate.placement.address;
         world.network.cut(place(dead[0]), place(alive[behind]));
         write(dead[0], "before", "v").await.unwrap();
-        let last = |node: &TestNode| node.consensus.shared.log.last_index();
+        let last = |node: &TestNode| node.consensus.shared.replica.log.last_index();
         assert!(last(alive[behind]) < last(alive[1 - behind]));
         world.network.heal();
         world.kill(dead[0]);
@@ -305,9 +305,9 @@ async fn a_leader_on_another_host_is_told_of_a_death() {
     let leader = nodes[0].consensus.status().leader.unwrap();
     if leader != nodes[0].candidate.node {
         let leads = nodes.iter().find(|node| node.candidate.node == leader).unwrap();
-        let trigger = leads.consensus.shared.raft();
+        let trigger = leads.consensus.shared.replica.raft();
         trigger.trigger().transfer_leader(nodes[0].candidate.node).await.unwrap();
-        until("another leader", || nodes[0].consensus.shared.is_leader()).await;
+        until("another leader", || nodes[0].consensus.shared.replica.is_leader()).await;
     }
     write(&nodes[1], "f", "v").await.unwrap();
     network.isolate(nodes[2].candidate.placement.address);
@@ -315,5 +315,5 @@ async fn a_leader_on_another_host_is_told_of_a_death() {
     let killed = Instant::now();
     until("two sessions", || nodes[0].consensus.status().sessions == 2).await;
     assert!(killed.elapsed() < Duration::from_millis(500), "{:?}", killed.elapsed());
-    assert!(nodes[0].consensus.shared.is_gone(nodes[2].candidate.node));
+    assert!(nodes[0].consensus.shared.voters.is_gone(nodes[2].candidate.node));
 }

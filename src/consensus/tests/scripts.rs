@@ -33,7 +33,8 @@ async fn until_equal(nodes: &[TestNode]) {
     let applied = |node: &TestNode| node.consensus.status().applied;
     until("the same position", || nodes.iter().all(|node| applied(node) == applied(&nodes[0])))
         .await;
-    let digest = |node: &TestNode| node.consensus.shared.state.with(|k| k.snapshot().digest());
+    let digest =
+        |node: &TestNode| node.consensus.shared.replica.state.with(|k| k.snapshot().digest());
     assert!(nodes.iter().all(|node| digest(node) == digest(&nodes[0])));
 }
 

@@ -21,7 +21,7 @@ fn long(value: &str) -> Request {
 async fn group(network: &MemoryNetwork) -> Vec<TestNode> {
     let nodes = vec![node(network, 1).await, node(network, 2).await, node(network, 3).await];
     form(&nodes).await;
-    until("voters", || nodes.iter().all(|node| shared(node).voters().len() == 3)).await;
+    until("voters", || nodes.iter().all(|node| shared(node).replica.voters().len() == 3)).await;
     nodes
 }
 
@@ -30,7 +30,7 @@ fn shared(node: &TestNode) -> &Survival {
 }
 
 fn hidden(node: &TestNode) -> Option<LogId> {
-    *shared(node).state.long.hidden.borrow()
+    *shared(node).replica.state.long.hidden.borrow()
 }
 
 #[tokio::test(start_paused = true)]
@@ -38,7 +38,7 @@ async fn an_entry_that_takes_long_keeps_nobody_from_reading_and_its_leader_shows
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
     let (leaders, others): (Vec<_>, Vec<_>) =
-        nodes.iter().partition(|node| shared(node).is_leader());
+        nodes.iter().partition(|node| shared(node).replica.is_leader());
     let (leader, near, far) = (leaders[0], others[0], others[1]);
     write(leader, "f", "old").await.unwrap();
     // The leader waits for the voter that is late.
@@ -48,7 +48,7 @@ async fn an_entry_that_takes_long_keeps_nobody_from_reading_and_its_leader_shows
     let consensus = near.consensus.clone();
     let writing = tokio::spawn(async move { consensus.submit(vec![long("new")]).await });
     for node in [leader, near] {
-        let mut entries = shared(node).state.long.hidden.subscribe();
+        let mut entries = shared(node).replica.state.long.hidden.subscribe();
         let taken = entries.wait_for(Option::is_some);
         timeout(Duration::from_secs(10), taken).await.unwrap().unwrap();
     }
@@ -57,9 +57,9 @@ async fn an_entry_that_takes_long_keeps_nobody_from_reading_and_its_leader_shows
     }
     assert!(hidden(leader).is_some() && hidden(near).is_some(), "they were read before");
     let index = hidden(leader).unwrap().index();
-    let mut applied = shared(near).state.applied();
+    let mut applied = shared(near).replica.state.applied();
     applied.wait_for(|applied| *applied >= index).await.unwrap();
-    assert!(shared(leader).state.applied_index() >= index);
+    assert!(shared(leader).replica.state.applied_index() >= index);
     for node in &nodes {
         assert_eq!(read(node, "f").await, bulk("new"));
     }
@@ -71,7 +71,7 @@ async fn an_entry_that_takes_long_outlives_its_leader() {
     let network = MemoryNetwork::new(1);
     let nodes = group(&network).await;
     let (leaders, others): (Vec<_>, Vec<_>) =
-        nodes.iter().partition(|node| shared(node).is_leader());
+        nodes.iter().partition(|node| shared(node).replica.is_leader());
     let consensus = others[0].consensus.clone();
     let writing = tokio::spawn(async move { consensus.submit(vec![long("new")]).await });
     until("the entry", || hidden(others[0]).is_some() || writing.is_finished()).await;
@@ -88,16 +88,16 @@ async fn a_leader_waits_for_what_one_of_an_earlier_term_may_have_shown() {
     let node = node(&network, 1).await;
     node.consensus.form_alone().await.unwrap();
     write(&node, "f", "v").await.unwrap();
-    let state = &shared(&node).state;
+    let state = &shared(&node).replica.state;
     let (last, next) = (state.position().0.unwrap(), state.applied_index() + 1);
     let own = *last.committed_leader_id();
-    let earlier = Vote::new(0, shared(&node).node).leader_id;
+    let earlier = Vote::new(0, shared(&node).replica.node).leader_id;
     for (term, seen) in [(own, next - 1), (earlier, next)] {
         let id = LogId::new(term, next);
         state.long.hide(id);
-        assert_eq!(shared(&node).seen_of(next).await, Some(seen));
-        assert_eq!(shared(&node).seen_of(next - 1).await, Some(next - 1));
+        assert_eq!(shared(&node).requests.seen_of(next).await, Some(seen));
+        assert_eq!(shared(&node).requests.seen_of(next - 1).await, Some(next - 1));
         state.long.reveal(id);
     }
-    assert_eq!(shared(&node).seen_of(next).await, None, "nobody has applied it");
+    assert_eq!(shared(&node).requests.seen_of(next).await, None, "nobody has applied it");
 }

@@ -138,10 +138,10 @@ async fn a_node_that_is_back_votes_for_nobody_until_the_old_leader_may_be_gone()
     network.remove(address(number));
     let disk = disk.power_cut(Survival::Everything);
     let asking = node(&network, 2).await;
-    asking.consensus.shared.links.set_formation(formation);
+    asking.consensus.shared.replica.links.set_formation(formation);
     let back = node_of(&network, 3, config, locks, open(&disk).unwrap()).await;
     let request = || VoteRequest::new(Vote::new(90, asking.candidate.node), Some(id(90, 1_000)));
-    let links = Arc::clone(&asking.consensus.shared.links);
+    let links = Arc::clone(&asking.consensus.shared.replica.links);
     let peer = links.peer(NodeId::from_random(9), &back.candidate.placement);
     for call in [Call::Vote(request()), Call::PreVote(request())] {
         let answer = links.call(&peer, &call, PATIENCE).await.unwrap();

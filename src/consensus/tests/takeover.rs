@@ -44,7 +44,10 @@ async fn of_two_that_are_cut_apart_one_goes_on_and_the_other_follows_with_what_i
         world.network.heal();
         until("the other to follow", || epoch(left) == 2 && left.consensus.session().is_some())
             .await;
-        assert_eq!(ahead.consensus.formation(), Some(left.consensus.shared.links.formation()));
+        assert_eq!(
+            ahead.consensus.formation(),
+            Some(left.consensus.shared.replica.links.formation())
+        );
         assert!(matches!(late.await.unwrap(), Ok(_) | Err(Error::Unknown)));
         for node in [ahead, left] {
             for round in 0..50 {
@@ -64,7 +67,7 @@ async fn of_two_that_are_left_of_three_one_goes_on_without_the_other() {
         let mut nodes = world.nodes(3).await;
         write(&nodes[victim], "f", "v").await.unwrap();
         world.kill(&nodes.remove(victim));
-        let has_two = |node: &TestNode| node.consensus.shared.voters().len() == 2;
+        let has_two = |node: &TestNode| node.consensus.shared.replica.voters().len() == 2;
         until("two voters", || nodes.iter().all(has_two)).await;
         let (ahead, _) = part(&world, &nodes).await;
         assert_eq!(write(ahead, "g", "v").await, Ok(vec![Reply::Integer(1)]));
@@ -128,32 +131,32 @@ async fn when_others_have_the_state_of_the_one_that_died_the_other_waits_for_the
 async fn who_is_too_late_or_may_have_lost_its_vote_goes_on_as_before() {
     let world = World::new();
     let nodes = world.nodes(2).await;
-    let leads = |node: &&TestNode| node.consensus.shared.is_leader();
+    let leads = |node: &&TestNode| node.consensus.shared.replica.is_leader();
     let (leaders, others): (Vec<_>, Vec<_>) = nodes.iter().partition(leads);
     let (leader, other) = (&leaders[0].consensus.shared, &others[0].consensus.shared);
-    let before = leader.links.formation();
-    leader.memory.rest();
-    let place = |shared: &Survival| shared.placement.address;
+    let before = leader.replica.links.formation();
+    leader.voters.memory.rest();
+    let place = |shared: &Survival| shared.replica.placement.address;
     world.network.cut(place(leader), place(other));
     world.network.cut(place(other), place(leader));
     // The leader is to lose its vote.
-    let change = openraft::ChangeMembers::ReplaceAllVoters([other.node].into());
-    let raft = leader.raft();
+    let change = openraft::ChangeMembers::ReplaceAllVoters([other.replica.node].into());
+    let raft = leader.replica.raft();
     let changing = tokio::spawn(async move { raft.change_membership(change, true).await.is_ok() });
-    let has_change = || leader.membership().membership().get_joint_config().len() == 2;
+    let has_change = || leader.replica.membership().membership().get_joint_config().len() == 2;
     until("the change in the log", has_change).await;
-    assert_eq!(leader.take_over(other.node, before.next(7)).await, Ok(false));
-    assert_eq!(leader.links.host.claim_over(before).unwrap(), None);
+    assert_eq!(leader.take_over(other.replica.node, before.next(7)).await, Ok(false));
+    assert_eq!(leader.replica.links.host.claim_over(before).unwrap(), None);
     assert!(!changing.await.unwrap(), "its engine has stopped");
     // Somebody else has claimed it already.
-    assert!(leader.links.host.claim(before, before.next(8), leader.node).unwrap());
-    assert_eq!(other.take_over(leader.node, before.next(9)).await, Ok(false));
-    leader.links.host.settle(before);
+    assert!(leader.replica.links.host.claim(before, before.next(8), leader.replica.node).unwrap());
+    assert_eq!(other.take_over(leader.replica.node, before.next(9)).await, Ok(false));
+    leader.replica.links.host.settle(before);
     world.network.heal();
     for node in &nodes {
         write(node, "f", "v").await.unwrap();
         assert_eq!(epoch(node), 1);
-        assert!(node.consensus.shared.running().is_ok());
+        assert!(node.consensus.shared.replica.running().is_ok());
     }
 }
 
@@ -170,13 +173,13 @@ async fn while_the_second_one_gets_its_vote_either_goes_on_without_the_other() {
         let formation = first.consensus.formation();
         let known = Candidate { formation, ..first.candidate.clone() };
         second.consensus.step_towards_cluster(std::slice::from_ref(&known), None).await;
-        let sets = || nodes[survivor].consensus.shared.membership();
+        let sets = || nodes[survivor].consensus.shared.replica.membership();
         until("the change", || sets().membership().get_joint_config().len() == 2).await;
         for node in &nodes {
             world.network.isolate(node.candidate.placement.address);
         }
         let (alone, other) = (&nodes[survivor].consensus, nodes[1 - survivor].candidate.node);
-        let next = alone.shared.links.formation().next(7);
+        let next = alone.shared.replica.links.formation().next(7);
         assert_eq!(alone.shared.take_over(other, next).await, Ok(true));
         assert_eq!(write(&nodes[survivor], "g", "v").await, Ok(vec![Reply::Integer(1)]));
         assert_eq!(read(&nodes[survivor], "f").await, bulk("v"));
@@ -210,13 +213,16 @@ async fn two_on_different_hosts_wait_for_each_other() {
 async fn a_takeover_waits_for_the_lease_that_it_has_just_promised() {
     let world = World::new();
     let nodes = world.nodes(2).await;
-    let leads = |node: &&TestNode| node.consensus.shared.is_leader();
+    let leads = |node: &&TestNode| node.consensus.shared.replica.is_leader();
     let (leaders, others): (Vec<_>, Vec<_>) = nodes.iter().partition(leads);
     let (leader, other) = (&leaders[0].consensus.shared, &others[0].consensus.shared);
     leaders[0].consensus.confirm_read().await.unwrap();
-    assert!(leader.confirm_by_lease().await.is_some());
-    world.network.isolate(leader.placement.address);
+    assert!(leader.requests.confirm_by_lease().await.is_some());
+    world.network.isolate(leader.replica.placement.address);
     // It has decided to go on before the leader woke.
-    assert_eq!(other.take_over(leader.node, other.links.formation().next(7)).await, Ok(true));
-    assert!(leader.confirm_by_lease().await.is_none());
+    assert_eq!(
+        other.take_over(leader.replica.node, other.replica.links.formation().next(7)).await,
+        Ok(true)
+    );
+    assert!(leader.requests.confirm_by_lease().await.is_none());
 }

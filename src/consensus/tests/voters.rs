@@ -58,14 +58,14 @@ impl Fleet {
     }
 
     fn voters(&self) -> BTreeSet<NodeId> {
-        self.leader().consensus.shared.voters()
+        self.leader().consensus.shared.replica.voters()
     }
 
     /// Waits until so many vote, and no change is half done.
     async fn until_voters(&self, count: usize) {
         let is_so = || {
             self.find_leader().is_some_and(|leader| {
-                let membership = leader.consensus.shared.membership();
+                let membership = leader.consensus.shared.replica.membership();
                 let configs = membership.membership().get_joint_config().clone();
                 configs.len() == 1 && configs.iter().all(|voters| voters.len() == count)
             })
@@ -192,9 +192,9 @@ async fn a_dead_voter_without_a_spare_keeps_its_vote() {
 /// lose its vote by the change.
 async fn die_in_a_change() -> (Fleet, NodeId) {
     let mut fleet = Fleet::with(3, &["", "", "", ""]).await;
-    fleet.nodes.iter().for_each(|node| node.consensus.shared.memory.rest());
+    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.memory.rest());
     let leader = fleet.leader();
-    let raft = leader.consensus.shared.raft();
+    let raft = leader.consensus.shared.replica.raft();
     // A step that was begun goes on to its end.
     let is_settled = || {
         let metrics = raft.metrics();
@@ -210,7 +210,7 @@ async fn die_in_a_change() -> (Fleet, NodeId) {
     let mut new = old.clone();
     new.remove(&gone);
     new.insert(id);
-    let membership = leader.consensus.shared.membership();
+    let membership = leader.consensus.shared.replica.membership();
     let nodes: BTreeMap<_, _> = membership.nodes().map(|(id, node)| (*id, node.clone())).collect();
     let joint = Membership::new(vec![old, new], nodes).unwrap();
     let payload = openraft::EntryPayload::Blank;
@@ -223,7 +223,7 @@ async fn die_in_a_change() -> (Fleet, NodeId) {
 #[tokio::test(start_paused = true)]
 async fn a_leader_that_dies_in_a_half_done_change_has_it_finished_by_the_next() {
     let (fleet, _) = die_in_a_change().await;
-    fleet.nodes.iter().for_each(|node| node.consensus.shared.memory.go_on());
+    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.memory.go_on());
     fleet.until_voters(3).await;
     assert_eq!(write(&fleet.nodes[0], "f", "v").await, Ok(vec![Reply::Integer(1)]));
 }
@@ -235,15 +235,15 @@ async fn who_finishes_a_change_that_takes_its_own_vote_hands_over() {
     let deadline = Instant::now() + PATIENCE;
     while fleet.find_leader().is_none_or(|leader| leader.candidate.node != gone) {
         assert!(Instant::now() < deadline, "it does not win");
-        elected.consensus.shared.raft().trigger().elect(true).await.unwrap();
+        elected.consensus.shared.replica.raft().trigger().elect(true).await.unwrap();
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    fleet.nodes.iter().for_each(|node| node.consensus.shared.memory.go_on());
+    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.memory.go_on());
     fleet.until_voters(3).await;
     let has_vote = || {
-        fleet
-            .find_leader()
-            .is_some_and(|leader| leader.consensus.shared.voters().contains(&leader.candidate.node))
+        fleet.find_leader().is_some_and(|leader| {
+            leader.consensus.shared.replica.voters().contains(&leader.candidate.node)
+        })
     };
     until("a leader with a vote", has_vote).await;
     assert_eq!(write(elected, "f", "v").await, Ok(vec![Reply::Integer(1)]));
@@ -388,13 +388,13 @@ async fn one_that_was_not_let_go_in_time_has_its_vote_taken_before_its_session_e
     let fleet = Fleet::with(3, &["", "", "", ""]).await;
     let leader = fleet.leader().candidate.node;
     let leaver = *fleet.voters().iter().find(|id| **id != leader).unwrap();
-    fleet.nodes.iter().for_each(|node| node.consensus.shared.memory.rest());
+    fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.memory.rest());
     let managers: Vec<_> =
         fleet.nodes.iter().map(|node| Arc::clone(&node.consensus.shared)).collect();
     let late = tokio::spawn(async move {
         // Later than a leaver tries to hand over.
         tokio::time::sleep(Duration::from_millis(1_700)).await;
-        managers.iter().for_each(|shared| shared.memory.go_on());
+        managers.iter().for_each(|shared| shared.voters.memory.go_on());
     });
     let since = Instant::now();
     fleet.nodes[fleet.at(leaver)].consensus.leave().await;

@@ -39,13 +39,13 @@ const TOLD_MAX: Duration = Duration::from_millis(100);
 /// Safe; what was begun goes on.
 pub(crate) async fn hand_over(shared: &Arc<Voters>) {
     // This process goes, whichever session it has or still gets.
-    shared.memory.note_leaver(shared.node, Some(SessionId(u64::MAX)));
+    shared.memory.note_leaver(shared.replica.node, Some(SessionId(u64::MAX)));
     let until = Instant::now() + HAND_OVER_MAX;
     let mut told = Some(tokio::spawn(tell(Arc::clone(shared))));
-    let mut metrics = shared.raft().server_metrics();
+    let mut metrics = shared.replica.raft().server_metrics();
     let mut nobody = Nobody::default();
-    while shared.voters().contains(&shared.node) && Instant::now() < until {
-        if shared.is_leader() {
+    while shared.replica.voters().contains(&shared.replica.node) && Instant::now() < until {
+        if shared.replica.is_leader() {
             if nobody.takes_over(shared) || shared.is_alone() {
                 break;
             }
@@ -56,7 +56,7 @@ pub(crate) async fn hand_over(shared: &Arc<Voters>) {
         if let Ok(Err(_)) = timeout(LOOK, metrics.changed()).await {
             // The engine has stopped; another may take its place.
             sleep(LOOK).await;
-            metrics = shared.raft().server_metrics();
+            metrics = shared.replica.raft().server_metrics();
         }
     }
     if let Some(told) = told.take() {
@@ -68,21 +68,22 @@ pub(crate) async fn hand_over(shared: &Arc<Voters>) {
 /// leader: a node that is to be the last one has all that they answered then. Comes back after `most` at the latest.
 pub(crate) async fn outlast(shared: &Voters, most: Duration) {
     let others = || {
-        let sessions = shared.state.sessions().borrow().clone();
+        let sessions = shared.replica.state.sessions().borrow().clone();
         let with_session = sessions.into_values().map(|peer| peer.node);
-        let all = with_session.chain(shared.voters()).filter(|node| *node != shared.node);
+        let all =
+            with_session.chain(shared.replica.voters()).filter(|node| *node != shared.replica.node);
         all.collect::<BTreeSet<_>>()
     };
-    let evidence = |node: &NodeId| shared.links.host.evidence(*node);
+    let evidence = |node: &NodeId| shared.replica.links.host.evidence(*node);
     let at_first = others();
     let is_done = || {
         // Those whose session has ended, now or before this began, still wait for this node's answer.
         let mut leaving = shared.leavers();
-        leaving.remove(&shared.node);
+        leaving.remove(&shared.replica.node);
         let lives = |node: &NodeId| matches!(evidence(node), Evidence::Alive);
         let lives = at_first.iter().any(lives) || leaving.iter().any(lives);
         let counts = others().iter().any(|node| !matches!(evidence(node), Evidence::Unknown));
-        !lives && !counts && shared.leader().is_some()
+        !lives && !counts && shared.observers.leader().is_some()
     };
     let until = Instant::now() + most;
     while !is_done() && Instant::now() < until {
@@ -93,19 +94,19 @@ pub(crate) async fn outlast(shared: &Voters, most: Duration) {
 /// Leaves the group: hands over if that was not done before, and ends the session. Comes back within about 2.5 s, whether
 /// or not anybody has answered.
 pub(crate) async fn leave(shared: &Arc<Voters>) {
-    shared.state.pending.retire();
+    shared.replica.state.pending.retire();
     hand_over(shared).await;
     // What clients have confirmed would go back with the session.
     let until = Instant::now() + GOODBYE_MAX / 4;
-    while !shared.state.pending.receipts.is_settled() && Instant::now() < until {
+    while !shared.replica.state.pending.receipts.is_settled() && Instant::now() < until {
         sleep(LOOK).await;
     }
-    let Some(session) = shared.state.pending.known_session() else {
+    let Some(session) = shared.replica.state.pending.known_session() else {
         return;
     };
-    if shared.is_leader() {
+    if shared.replica.is_leader() {
         // Nobody took over. What the session holds ends with it, in case anybody comes later.
-        let ended = shared.propose(Action::Expire { session });
+        let ended = shared.requests.propose(Action::Expire { session });
         let _ended = timeout(GOODBYE_MAX / 4, ended).await.is_ok();
         return;
     }
@@ -121,17 +122,17 @@ pub(crate) async fn leave(shared: &Arc<Voters>) {
 
 /// Tells all voters that this node leaves, so that none of them hands leadership to it.
 async fn tell(shared: Arc<Voters>) {
-    let membership = shared.membership();
+    let membership = shared.replica.membership();
     let tell = |(node, placement): (&NodeId, &Placement)| {
         let shared = &shared;
-        let peer = shared.links.peer(*node, placement);
+        let peer = shared.replica.links.peer(*node, placement);
         async move {
-            let session = shared.state.pending.known_session();
-            let call = Call::Leave { node: shared.node, session, is_end: false };
-            shared.links.call(&peer, &call, TOLD_MAX).await.is_ok()
+            let session = shared.replica.state.pending.known_session();
+            let call = Call::Leave { node: shared.replica.node, session, is_end: false };
+            shared.replica.links.call(&peer, &call, TOLD_MAX).await.is_ok()
         }
     };
-    let others = membership.nodes().filter(|(node, _)| **node != shared.node);
+    let others = membership.nodes().filter(|(node, _)| **node != shared.replica.node);
     futures_util::future::join_all(others.map(tell)).await;
 }
 
@@ -155,31 +156,34 @@ impl Nobody {
 impl Voters {
     /// Tells whether no other node votes, and none could.
     fn is_alone(&self) -> bool {
-        let sessions = self.state.sessions();
-        let others = sessions.borrow().values().filter(|peer| peer.node != self.node).count();
-        others == 0 && self.voters().iter().all(|id| *id == self.node)
+        let sessions = self.replica.state.sessions();
+        let others =
+            sessions.borrow().values().filter(|peer| peer.node != self.replica.node).count();
+        others == 0 && self.replica.voters().iter().all(|id| *id == self.replica.node)
     }
 
     /// Tells whether every voter and every node with a session is among these.
     fn are_all(&self, nodes: &BTreeSet<NodeId>) -> bool {
-        let sessions = self.state.sessions();
+        let sessions = self.replica.state.sessions();
         let have_sessions = sessions.borrow().values().all(|peer| nodes.contains(&peer.node));
-        have_sessions && self.voters().is_subset(nodes)
+        have_sessions && self.replica.voters().is_subset(nodes)
     }
 
     /// Asks the leader to let this node go, or to end its session; tells whether it did.
     async fn ask_to_go(&self, is_end: bool, until: Instant) -> bool {
-        let Some((leader, placement)) = self.leader().filter(|(id, _)| *id != self.node) else {
+        let Some((leader, placement)) =
+            self.observers.leader().filter(|(id, _)| *id != self.replica.node)
+        else {
             return false;
         };
-        let peer = self.links.peer(leader, &placement);
-        let session = self.state.pending.known_session();
-        let call = Call::Leave { node: self.node, session, is_end };
+        let peer = self.replica.links.peer(leader, &placement);
+        let session = self.replica.state.pending.known_session();
+        let call = Call::Leave { node: self.replica.node, session, is_end };
         let most = until.saturating_duration_since(Instant::now());
         tokio::select! {
-            answer = self.links.call(&peer, &call, most) => matches!(answer, Ok(Answer::Done)),
+            answer = self.replica.links.call(&peer, &call, most) => matches!(answer, Ok(Answer::Done)),
             // Another leader was found while this one did not answer.
-            () = self.other_leader(leader) => false,
+            () = self.observers.other_leader(leader) => false,
         }
     }
 }
@@ -193,8 +197,8 @@ pub(crate) async fn let_go(
     is_end: bool,
 ) -> Answer {
     shared.memory.note_leaver(node, session);
-    if !shared.is_leader() || node == shared.node {
-        return Answer::NotLeader { leader: shared.leader() };
+    if !shared.replica.is_leader() || node == shared.replica.node {
+        return Answer::NotLeader { leader: shared.observers.leader() };
     }
     let Some(session) = session.filter(|_| is_end) else {
         return take_vote(shared, node, LET_GO_MAX).await;
@@ -204,12 +208,12 @@ pub(crate) async fn let_go(
     if matches!(taken, Answer::NotLeader { .. }) {
         return taken;
     }
-    shared.propose(Action::Expire { session }).await
+    shared.requests.propose(Action::Expire { session }).await
 }
 
 /// Waits until a node that leaves has no vote any more, or needs not to be waited for.
 async fn take_vote(shared: &Voters, node: NodeId, most: Duration) -> Answer {
-    let mut metrics = shared.raft().metrics();
+    let mut metrics = shared.replica.raft().metrics();
     let until = Instant::now() + most;
     let mut nobody = Nobody::default();
     loop {
@@ -225,13 +229,13 @@ async fn take_vote(shared: &Voters, node: NodeId, most: Duration) -> Answer {
         }
         let leavers = shared.leavers();
         if shared.are_all(&leavers)
-            || shared.voters().is_subset(&leavers) && nobody.takes_over(shared)
+            || shared.replica.voters().is_subset(&leavers) && nobody.takes_over(shared)
         {
             // All go, so that nothing is left to be kept up; or those who stay cannot take over.
             return Answer::Done;
         }
-        if !shared.is_leader() {
-            return Answer::NotLeader { leader: shared.leader() };
+        if !shared.replica.is_leader() {
+            return Answer::NotLeader { leader: shared.observers.leader() };
         }
         if Instant::now() >= until {
             let reason = shared.plan().map_or_else(String::new, |decision| decision.reason);

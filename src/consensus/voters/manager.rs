@@ -43,7 +43,7 @@ const fn name(step: &Step) -> &'static str {
 /// Notes the decision, and logs it if its step is another one: the reasons of one step differ by their figures alone.
 fn note(shared: &Voters, decision: &Decision) {
     let text = format!("{}: {}", name(&decision.step), decision.reason);
-    if shared.memory.note(&decision.step, text.clone(), || shared.clock.now()) {
+    if shared.memory.note(&decision.step, text.clone(), || shared.replica.clock.now()) {
         if decision.step == Step::Rest {
             tracing::debug!(text, "voters");
         } else {
@@ -95,7 +95,7 @@ async fn look(shared: &Voters) -> Duration {
 
 /// Brings the heir up to date and lets it lead.
 pub(crate) async fn hand_over(shared: &Voters, heir: NodeId) {
-    let raft = shared.raft();
+    let raft = shared.replica.raft();
     let mut metrics = raft.metrics();
     let last = metrics.borrow_watched().last_log_index;
     let is_up_to_date = |metrics: &RaftMetrics<Types>| {
@@ -110,13 +110,15 @@ pub(crate) async fn hand_over(shared: &Voters, heir: NodeId) {
         }
     };
     // One that does not catch up soon gets its chance all the same: it waits for the rest of the log itself.
-    let _late = timeout(shared.timing().election_max, catch_up).await.is_err();
-    if !shared.transfer_to(heir).await {
+    let _late = timeout(shared.replica.timing().election_max, catch_up).await.is_err();
+    if !shared.replica.transfer_to(heir).await {
         return;
     }
     let mut metrics = raft.server_metrics();
-    let handed_over = async { while shared.is_leader() && metrics.changed().await.is_ok() {} };
-    let handed_over = timeout(shared.timing().election_max.saturating_mul(2), handed_over).await;
+    let handed_over =
+        async { while shared.replica.is_leader() && metrics.changed().await.is_ok() {} };
+    let handed_over =
+        timeout(shared.replica.timing().election_max.saturating_mul(2), handed_over).await;
     if handed_over.is_err() {
         tracing::warn!(%heir, "it did not take leadership over");
     }
@@ -137,7 +139,7 @@ impl Sight {
             Step::Rest | Step::Wait | Step::HandOver(_) => return Ok(()),
         };
         let seen = Precondition::LastMembershipLogId { last_membership_log_id: self.stands_at };
-        let changed = shared.raft().change_membership_if(change, true, [seen]).await;
+        let changed = shared.replica.raft().change_membership_if(change, true, [seen]).await;
         changed.map(|_| ()).map_err(|error| error.to_string())
     }
 }

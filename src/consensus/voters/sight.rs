@@ -38,11 +38,11 @@ pub(super) struct Sight {
 impl Sight {
     /// Looks around; none when this node does not lead.
     pub(super) fn take(shared: &Voters) -> Option<Self> {
-        if !shared.is_leader() || shared.memory.is_resting() {
+        if !shared.replica.is_leader() || shared.memory.is_resting() {
             return None;
         }
-        let metrics = shared.raft().metrics().borrow_watched().clone();
-        let sessions = shared.state.sessions().borrow().clone();
+        let metrics = shared.replica.raft().metrics().borrow_watched().clone();
+        let sessions = shared.replica.state.sessions().borrow().clone();
         let mut inner = shared.memory.lock();
         inner.start_clocks(&sessions);
         let view = view(&mut inner, shared, &metrics, &sessions)?;
@@ -63,7 +63,7 @@ fn view(
     metrics: &RaftMetrics<Types>,
     sessions: &SessionPeers,
 ) -> Option<View> {
-    let now = Instant::now();
+    let (replica, now) = (&shared.replica, Instant::now());
     let membership = metrics.membership_config.membership();
     let learners: BTreeSet<_> = membership.learner_ids().collect();
     let mut nodes = standings(membership, sessions);
@@ -75,7 +75,7 @@ fn view(
         // A voter must answer as a voter; of anybody else, the session is a sign of life too.
         let is_voter = membership.get_node(id).is_some() && !learners.contains(id);
         let renewed = node.session.filter(|_| !is_voter);
-        let renewed = renewed.and_then(|session| shared.session_clocks.heard(session));
+        let renewed = renewed.and_then(|session| shared.requests.session_clocks.heard(session));
         let answered = heard.into_iter().chain(renewed).min();
         node.silence = match answered {
             Some(ago) if ago < UNHEARD => ago,
@@ -97,11 +97,11 @@ fn view(
         let is_strange = is_learner && node.session.is_none();
         node.is_stranger = lasts(&mut term.strangers, is_strange, STRANGER);
         let seen = node.session.and_then(|session| term.sessions.get(&session));
-        let settled_after = shared.voting().replace_after;
+        let settled_after = replica.voting().replace_after;
         node.is_settled = seen.is_some_and(|at| now.duration_since(*at) >= settled_after);
         let left = inner.leavers.get(id).filter(|(_, of)| node.session <= *of);
         node.leaving = left.map(|(since, _)| now.duration_since(*since));
-        let place = membership.get_node(id).filter(|_| *id != shared.node);
+        let place = membership.get_node(id).filter(|_| *id != replica.node);
         node.is_proven_dead = place.is_some_and(|place| {
             let is_silent = node.silence >= UNHEARD;
             shared.is_gone(*id) || is_silent && is_succeeded(*id, node.session, place, sessions)
@@ -111,18 +111,18 @@ fn view(
     term.strangers.retain(|id, _| nodes.contains_key(id));
     note_traits(shared, &mut nodes, membership);
     let mut view = View {
-        leader: shared.node,
+        leader: replica.node,
         configs: membership.get_joint_config().clone(),
         learners,
         neighbours: neighbours(shared, membership, &nodes),
         nodes,
-        target: shared.voting().target,
-        replace_after: shared.voting().replace_after,
+        target: replica.voting().target,
+        replace_after: replica.voting().replace_after,
     };
     if !view.candidates().is_empty() {
-        view.replace_after = shared.voting().replace_by_spare_after(&shared.timing());
+        view.replace_after = replica.voting().replace_by_spare_after(&replica.timing());
     }
-    if shared.own.conduct.grows_to_five && view.target == 3 && machines(shared, &view) >= 5 {
+    if replica.own.conduct.grows_to_five && view.target == 3 && machines(shared, &view) >= 5 {
         view.target = 5;
     }
     Some(view)
@@ -130,7 +130,7 @@ fn view(
 
 /// Notes who is far away, and who must not vote.
 fn note_traits(shared: &Voters, nodes: &mut BTreeMap<NodeId, Standing>, membership: &Membership) {
-    let peers = &shared.links.peers;
+    let peers = &shared.replica.links.peers;
     // A node that has just joined has measured nothing yet.
     let distance = |id: &NodeId, node: &Standing| {
         let told = peers.traits(*id).filter(|_| node.is_settled && node.silence < UNHEARD);
@@ -153,7 +153,7 @@ fn note_traits(shared: &Voters, nodes: &mut BTreeMap<NodeId, Standing>, membersh
 fn machines(shared: &Voters, view: &View) -> usize {
     let may = |(id, node): &(&NodeId, &Standing)| {
         let stays = node.session.is_some() && node.leaving.is_none();
-        stays && !node.is_far && shared.links.peers.may_vote(**id)
+        stays && !node.is_far && shared.replica.links.peers.may_vote(**id)
     };
     let hosts = view.nodes.iter().filter(may).map(|(_, node)| (&node.zone, &node.host));
     hosts.collect::<BTreeSet<_>>().len()
@@ -166,13 +166,16 @@ fn neighbours(
     nodes: &BTreeMap<NodeId, Standing>,
 ) -> BTreeSet<NodeId> {
     let is_overdue = |id: NodeId| {
-        id != shared.node
-            && nodes.get(&id).is_some_and(|node| node.silence > shared.voting().replace_after)
+        id != shared.replica.node
+            && nodes
+                .get(&id)
+                .is_some_and(|node| node.silence > shared.replica.voting().replace_after)
     };
-    if shared.log.is_durable() || !membership.voter_ids().any(is_overdue) {
+    if shared.replica.log.is_durable() || !membership.voter_ids().any(is_overdue) {
         return BTreeSet::new();
     }
-    let is_here = |id: &NodeId| *id == shared.node || shared.links.host.is_in_memory(*id);
+    let is_here =
+        |id: &NodeId| *id == shared.replica.node || shared.replica.links.host.is_in_memory(*id);
     membership.voter_ids().filter(is_here).collect()
 }
 

@@ -42,7 +42,7 @@ pub(super) struct Description {
 
 impl Requests {
     fn description(&self) -> Description {
-        let own = &self.own;
+        let own = &self.replica.own;
         Description {
             release: own.release().to_owned(),
             supported: own.supported,
@@ -52,7 +52,7 @@ impl Requests {
             configured: own.configured,
             capacity: own.capacity,
             budget: own.budget,
-            followed: *self.state.followed.borrow(),
+            followed: *self.replica.state.followed.borrow(),
         }
     }
 
@@ -76,12 +76,13 @@ impl Requests {
         placement: &Placement,
         support: Option<Support>,
     ) -> Option<Description> {
-        if node == self.node {
+        if node == self.replica.node {
             return Some(self.description());
         }
-        let peer = self.links.peer(node, placement);
+        let peer = self.replica.links.peer(node, placement);
         // A node of release 0.2.0 declines the call, which shows that it lives.
-        let answer = self.links.call_unformed(&peer, &Call::Describe { support }, ANSWER_MAX).await;
+        let answer =
+            self.replica.links.call_unformed(&peer, &Call::Describe { support }, ANSWER_MAX).await;
         if let Ok(Answer::Described { json }) = answer {
             let description: Description = serde_json::from_str(&json).ok()?;
             let is_valid =
@@ -89,7 +90,7 @@ impl Requests {
             return is_valid.then_some(description);
         }
         let is_old = matches!(answer, Err(crate::transport::Error::NoAnswer))
-            && !self.links.knows_levels(&peer);
+            && !self.replica.links.knows_levels(&peer);
         is_old.then(|| {
             // It takes links only from nodes with its own settings.
             let (level, own) = (Level::V0_2, self.description());
@@ -120,12 +121,12 @@ impl Requests {
 
     /// All nodes that apply the log: those with a session, and those in the Raft group.
     pub(crate) fn members(&self) -> BTreeMap<NodeId, Placement> {
-        let membership = self.membership();
-        let sessions = self.state.sessions().borrow().clone();
+        let membership = self.replica.membership();
+        let sessions = self.replica.state.sessions().borrow().clone();
         let in_group = membership.nodes().map(|(node, placement)| (*node, placement.clone()));
         in_group
             .chain(sessions.into_values().map(|peer| (peer.node, peer.placement)))
-            .chain([(self.node, self.placement.clone())])
+            .chain([(self.replica.node, self.replica.placement.clone())])
             .collect()
     }
 }
@@ -144,12 +145,13 @@ pub(super) struct Members(BTreeMap<NodeId, Member>);
 impl Members {
     pub(super) async fn ask(shared: &Requests, support: Option<Support>) -> Self {
         let members = shared.members();
-        let sessions = shared.state.sessions().borrow().clone();
+        let sessions = shared.replica.state.sessions().borrow().clone();
         let mut all: BTreeMap<_, _> = shared.features.arriving.lock().iter().cloned().collect();
         all.extend(members.clone());
         let ask = |(node, placement): (&NodeId, &Placement)| {
             let (node, placement) = (*node, placement.clone());
-            let has_session = node == shared.node || sessions.values().any(|it| it.node == node);
+            let has_session =
+                node == shared.replica.node || sessions.values().any(|it| it.node == node);
             async move {
                 let said = shared.ask_node(node, &placement, support).await;
                 (node, Member { name: placement.name, host: placement.host, has_session, said })

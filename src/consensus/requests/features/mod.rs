@@ -81,7 +81,7 @@ impl Requests {
             *refusal = risen.clone().err().map(|reason| (level, Instant::now(), reason));
             risen
         };
-        let mut levels = self.state.level.subscribe();
+        let mut levels = self.replica.state.level.subscribe();
         let risen = timeout_at(deadline, async {
             tokio::select! {
                 biased;
@@ -90,7 +90,7 @@ impl Requests {
             }
         });
         Ok(risen.await.map_err(|_| Error::TryAgain)?.map_err(|reason| {
-            let now = self.state.level();
+            let now = self.replica.state.level();
             let text = format!(
                 "ERR this command needs feature level {level}, and the cluster is at level {now}: {reason}"
             );
@@ -101,14 +101,14 @@ impl Requests {
     /// Asks the leader to raise the level, until a reason against it is found. The caller sees it rise.
     async fn rise(&self, level: Level) -> Result<(), String> {
         loop {
-            if let Some((leader, placement)) = self.leader() {
+            if let Some((leader, placement)) = self.observers.leader() {
                 // Here first: a leader of release 0.2.0 cannot be asked.
                 Members::ask(self, None).await.allow(level)?;
-                let answer = if leader == self.node {
+                let answer = if leader == self.replica.node {
                     Ok(review::raise(self, level).await)
                 } else {
-                    let peer = self.links.peer(leader, &placement);
-                    self.links.call(&peer, &Call::Raise { level }, RAISE_MAX).await
+                    let peer = self.replica.links.peer(leader, &placement);
+                    self.replica.links.call(&peer, &Call::Raise { level }, RAISE_MAX).await
                 };
                 if let Ok(Answer::Refused { reason }) = answer {
                     return Err(reason);

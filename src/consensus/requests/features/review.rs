@@ -38,12 +38,15 @@ pub(crate) async fn run(shared: Arc<Requests>) {
     let (mut seen, mut again) = (None, None);
     loop {
         looks.tick().await;
-        if !shared.is_leader() || !shared.is_led() || !shared.has_applied_own() {
+        if !shared.replica.is_leader()
+            || !shared.observers.is_led()
+            || !shared.replica.has_applied_own()
+        {
             seen = None;
             *shared.features.outlook.lock() = None;
             continue;
         }
-        let sessions = Some(shared.state.open_sessions());
+        let sessions = Some(shared.replica.state.open_sessions());
         if sessions != seen || again.is_some_and(|at| Instant::now() >= at) {
             seen = sessions;
             let is_settled = matches!(review(&shared, None).await, Outcome::Settled);
@@ -55,24 +58,25 @@ pub(crate) async fn run(shared: Arc<Requests>) {
 /// Reviews once before the first session of a cluster, or of a process that votes alone. Its first client then finds the level and
 /// the settings in place.
 pub(crate) async fn before_session(shared: &Requests) {
-    let is_first = || shared.state.open_sessions().is_empty() || shared.voters().len() == 1;
-    if shared.is_leader() && is_first() && !*shared.features.reviewed.lock().await {
+    let is_first =
+        || shared.replica.state.open_sessions().is_empty() || shared.replica.voters().len() == 1;
+    if shared.replica.is_leader() && is_first() && !*shared.features.reviewed.lock().await {
         review(shared, None).await;
     }
 }
 
 /// Raises the level now, for a request that needs it.
 pub(crate) async fn raise(shared: &Requests, level: Level) -> Answer {
-    if shared.is_leader()
-        && shared.state.level() < level
+    if shared.replica.is_leader()
+        && shared.replica.state.level() < level
         && let Outcome::Refused(reason) = review(shared, Some(level)).await
     {
         return Answer::Refused { reason };
     }
-    if shared.state.level() >= level {
+    if shared.replica.state.level() >= level {
         Answer::Done
     } else {
-        Answer::NotLeader { leader: shared.leader() }
+        Answer::NotLeader { leader: shared.observers.leader() }
     }
 }
 
@@ -80,9 +84,10 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
     let mut reviewed = shared.features.reviewed.lock().await;
     let since = *shared.features.since.lock();
     let members = Members::ask(shared, since.map(Support::Since)).await;
-    let now = shared.state.level();
-    let known = shared.state.with(crate::keyspace::Keyspace::shared);
-    let before = known.map_or(shared.state.followed.borrow().first, |known| known.configured);
+    let now = shared.replica.state.level();
+    let known = shared.replica.state.with(crate::keyspace::Keyspace::shared);
+    let before =
+        known.map_or(shared.replica.state.followed.borrow().first, |known| known.configured);
     let configured = members.configured().unwrap_or(before);
     let mut level = now.max(due(shared, &members).await);
     // A new configuration is something new, as a command is.
@@ -95,7 +100,7 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
         }
         level = needed;
     }
-    let capacity = members.capacity().unwrap_or(shared.own.capacity);
+    let capacity = members.capacity().unwrap_or(shared.replica.own.capacity);
     let is_news = known.is_none_or(|it| (it.configured, it.capacity) != (configured, capacity));
     if level >= Level::V0_3 && (level > now || is_news) {
         let agreement = agree(shared, &members, Agreement { level, configured, capacity });
@@ -104,7 +109,7 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
         }
     }
     *reviewed = true;
-    if level < shared.own.supported || !members.have_answered() {
+    if level < shared.replica.own.supported || !members.have_answered() {
         return Outcome::Open;
     }
     *shared.features.outlook.lock() = None;
@@ -113,7 +118,7 @@ async fn review(shared: &Requests, needed: Option<Level>) -> Outcome {
 
 /// The level to which the cluster may rise by itself now. Keeps the time since which all support a higher one.
 async fn due(shared: &Requests, members: &Members) -> Level {
-    let (level, clock) = (shared.state.level(), shared.state.stamp());
+    let (level, clock) = (shared.replica.state.level(), shared.replica.state.stamp());
     let next = Level::new(level.number().saturating_add(1));
     let since = (members.supported() > level).then(|| members.since().unwrap_or(clock));
     *shared.features.since.lock() = since;
@@ -129,7 +134,7 @@ async fn due(shared: &Requests, members: &Members) -> Level {
         Ok(()) if left.is_zero() => return members.allowed(),
         Ok(()) => format!("level {next} follows in {} min", left.as_secs().div_ceil(60)),
     };
-    *shared.features.outlook.lock() = (level < shared.own.supported).then_some(outlook);
+    *shared.features.outlook.lock() = (level < shared.replica.own.supported).then_some(outlook);
     level
 }
 
@@ -141,7 +146,8 @@ async fn agree(shared: &Requests, asked: &Members, agreement: Agreement) -> Opti
     if !shared.members().keys().all(|node| asked.contains(*node)) {
         return None;
     }
-    let entry = Entry { at: shared.state.stamp(), action: Action::Agree(Box::new(agreement)) };
+    let entry =
+        Entry { at: shared.replica.state.stamp(), action: Action::Agree(Box::new(agreement)) };
     let outcome = shared.write(entry, Some(leader)).await.ok()?;
     drop(turn);
     outcome.await.ok()?.ok().map(drop)
