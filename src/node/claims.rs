@@ -1,6 +1,6 @@
 //! Claims as a program holds them: one owner for a name, and the state that it saves for its successor.
 //!
-//! Owns the public calls and their errors. `keyspace/claims.rs` decides who owns a name, and `held.rs` keeps track of what this
+//! Owns the public calls and their errors. `keyspace/claims.rs` decides who owns a name, and `local_claims.rs` keeps track of what this
 //! process holds. Invariant: a claim that was lost never returns.
 
 use std::time::Duration;
@@ -8,8 +8,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::sync::watch;
 
-use super::held::Asking;
 use super::lifecycle::Phase;
+use super::local_claims::Asking;
 use super::{Error, Node};
 use crate::command::settings::Setting;
 use crate::command::{self, ClaimCommand, Command, Reply};

@@ -10,14 +10,13 @@ pub mod bind;
 mod bound;
 mod claims;
 pub mod config;
-mod doors;
 mod error;
 pub mod events;
 mod features;
 mod fleet;
 mod gossip;
-mod held;
 mod lifecycle;
+mod local_claims;
 mod memory;
 mod messages;
 #[cfg_attr(not(clippy), doc(hidden))]
@@ -28,6 +27,7 @@ pub(crate) mod operator;
 pub mod overview;
 mod ports;
 mod reading;
+mod redis_endpoints;
 mod report;
 mod requests;
 mod scripted;
@@ -102,7 +102,7 @@ struct Inner {
     pubsub: PubSub,
     fleet: Fleet,
     tunnels: Tunnels,
-    held: held::Held,
+    held: local_claims::Held,
     patterns: Patterns,
     ports: ports::Addresses,
     /// The bits of [`Flags`].

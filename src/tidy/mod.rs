@@ -1,11 +1,11 @@
 //! Holds the house: floors, engine owners, sizes, file headers, names, and the map in ARCHITECTURE.md.
 //!
-//! Owns the rules for each file by itself; `rooms.rs` has those between files. Does not judge what rustfmt and clippy judge.
+//! Owns the rules for each file by itself; `layers.rs` has those between files. Does not judge what rustfmt and clippy judge.
 //! Invariant: it names `file:line` and what to do, and each rule has a planted violation that it must find.
 
 mod finding;
+mod layers;
 mod levels;
-mod rooms;
 mod tests;
 mod tokens;
 
@@ -14,7 +14,7 @@ use std::fs;
 use std::path::Path;
 
 use self::finding::{Finding, Source};
-use self::rooms::{check_map, check_paths};
+use self::layers::{check_map, check_paths};
 use self::tokens::{Token, is_word, tokens};
 
 /// Names that become drawers for everything without a place.

@@ -23,16 +23,16 @@
 //! prunes nothing until grafts that nobody waits for have made room.
 
 pub(super) mod effect;
-mod held;
 mod noted;
+mod peer_prunes;
 #[cfg(test)]
 mod tests;
 mod unwanted;
 
 use bytes::Bytes;
 
-use self::held::Held;
 use self::noted::Noted;
+use self::peer_prunes::Held;
 use self::unwanted::Unwanted;
 use super::subscribers::table::SubscriberId;
 use super::{Config, Kind};

@@ -92,7 +92,7 @@ pub(super) fn check_paths(
         report(
             1,
             format!(
-                "'{}' stands on no floor; add it to FLOORS in src/tidy/rooms.rs",
+                "'{}' stands on no floor; add it to FLOORS in src/tidy/layers.rs",
                 home.join("::")
             ),
         );
