@@ -21,12 +21,12 @@ const RETRY_KEYS: Duration = Duration::from_secs(5);
 const RETRY_ALL: Duration = Duration::from_secs(60);
 
 /// A key with the number of its database.
-pub(super) type Place = (u8, Bytes);
+pub(super) type DatabaseKey = (u8, Bytes);
 
 #[derive(Debug, Default)]
 pub(super) struct Refusals {
     /// Each with the reply of Redis.
-    keys: BTreeMap<Place, String>,
+    keys: BTreeMap<DatabaseKey, String>,
     /// When the keys were last sent together, or the first of them was refused.
     tried: Option<Instant>,
     /// Since when and why Redis differs in keys that are not known.
@@ -34,14 +34,14 @@ pub(super) struct Refusals {
     logged: usize,
 }
 
-fn describe((database, key): &Place, why: &str) -> String {
+fn describe((database, key): &DatabaseKey, why: &str) -> String {
     let key = key.get(..SHOWN_MAX).unwrap_or(key).escape_ascii();
     format!("'{key}' of database {database}: {why}")
 }
 
 impl Refusals {
     /// Notes what Redis has replied to a key: nothing if it has taken it.
-    pub(super) fn note(&mut self, place: Place, refusal: Option<String>) {
+    pub(super) fn note(&mut self, place: DatabaseKey, refusal: Option<String>) {
         let Some(why) = refusal else {
             if self.keys.remove(&place).is_some() && self.keys.is_empty() {
                 (self.tried, self.logged) = (None, 0);
@@ -75,7 +75,7 @@ impl Refusals {
     }
 
     /// Gives the keys that have to be sent again now.
-    pub(super) fn due(&mut self, is_urgent: bool) -> Vec<Place> {
+    pub(super) fn due(&mut self, is_urgent: bool) -> Vec<DatabaseKey> {
         if !self.tried.is_some_and(|tried| is_urgent || tried.elapsed() >= RETRY_KEYS) {
             return Vec::new();
         }

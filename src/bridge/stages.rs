@@ -24,7 +24,7 @@ use super::messages::Messages;
 use super::replica;
 use super::shared::{Activity, Shared};
 use super::steps::Steps;
-use super::switch::Held;
+use super::switch::PauseGuard;
 use super::write_back::WriteBack;
 use crate::command::bridge::{BridgeMark, Primary, StreamPlace};
 
@@ -66,7 +66,7 @@ enum Stage {
 /// Runs a bridge until it cannot go on. Clients are `held` until it knows its side.
 pub(super) async fn run(
     shared: Arc<Shared>,
-    held: Held,
+    held: PauseGuard,
     mut orders: Orders,
 ) -> Result<Infallible, Error> {
     let last = last_mark(&shared).await;

@@ -30,14 +30,14 @@ pub(crate) struct Pass {
 
 /// Keeps all commands waiting while it lives.
 #[derive(Debug)]
-pub(super) struct Held(OwnedRwLockWriteGuard<Side>);
+pub(super) struct PauseGuard(OwnedRwLockWriteGuard<Side>);
 
 impl Switch {
     /// Makes a switch that is held.
-    pub(super) fn new() -> (Self, Held) {
+    pub(super) fn new() -> (Self, PauseGuard) {
         let side = Arc::<RwLock<Side>>::default();
         let held = Arc::clone(&side).try_write_owned().expect("the lock is new");
-        (Self { side, is_wanted: watch::Sender::new(false) }, Held(held))
+        (Self { side, is_wanted: watch::Sender::new(false) }, PauseGuard(held))
     }
 
     pub(super) async fn pass(&self) -> Pass {
@@ -46,7 +46,7 @@ impl Switch {
     }
 
     /// Waits until all passes are back. Cancel safety: safe.
-    pub(super) async fn hold(&self) -> Held {
+    pub(super) async fn hold(&self) -> PauseGuard {
         struct Wanted<'a>(&'a watch::Sender<bool>);
         impl Drop for Wanted<'_> {
             fn drop(&mut self) {
@@ -55,11 +55,11 @@ impl Switch {
         }
         self.is_wanted.send_replace(true);
         let _wanted = Wanted(&self.is_wanted);
-        Held(Arc::clone(&self.side).write_owned().await)
+        PauseGuard(Arc::clone(&self.side).write_owned().await)
     }
 }
 
-impl Held {
+impl PauseGuard {
     pub(super) fn open_to_redis(mut self) {
         *self.0 = Side { is_redis: true, turns: self.0.turns.saturating_add(1) };
     }

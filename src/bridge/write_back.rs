@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 
 use super::error::Error;
 use super::link::{Link, Pipeline, QUIET_MAX, field, within};
-use super::refusals::{KEYS_MAX, Place, Refusals};
+use super::refusals::{DatabaseKey, KEYS_MAX, Refusals};
 use super::shared::{Activity, Shared};
 use crate::command::entry::DATABASES;
 use crate::keyspace::{Change, Keyspace, Snapshot};
@@ -52,7 +52,7 @@ enum Spared {
     None,
     /// Those that Redis has and this state lacks. They are not listed yet.
     Beside(Arc<Snapshot>),
-    Keys(BTreeSet<Place>),
+    Keys(BTreeSet<DatabaseKey>),
     /// Too many to list.
     All,
 }

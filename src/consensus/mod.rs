@@ -78,7 +78,9 @@ use self::session::batch::Submission;
 pub use self::session::clients::{BOUND_MAX, Client, Clients};
 use self::session::notices;
 pub use self::session::notices::Notice;
-pub use self::session::notifications::{Notifications, Told};
+/// The earlier name of [`Announcement`].
+pub use self::session::notifications::Announcement as Told;
+pub use self::session::notifications::{Announcement, Notifications};
 use self::session::pending::Pending;
 pub use self::session::progress::Progress;
 pub use self::session::readers::StreamWait;

@@ -16,7 +16,7 @@ use super::features;
 use super::observers::{follow, pulse, relay};
 use super::replica::engine::{Phase, disk_error};
 use super::requests::features::review;
-use super::requests::index_queue::Waiting;
+use super::requests::index_queue::IndexWaiter;
 use super::requests::reads::{self, Reading};
 use super::requests::{read_index, sessions, showing, submit, unix_time, writer};
 use super::session::batch::Submission;
@@ -28,7 +28,7 @@ use super::voters::manager;
 pub(super) struct Inboxes {
     pub(super) submissions: mpsc::Receiver<Submission>,
     pub(super) readings: mpsc::Receiver<Reading>,
-    pub(super) read_indexes: mpsc::Receiver<Waiting>,
+    pub(super) read_indexes: mpsc::Receiver<IndexWaiter>,
 }
 
 /// Tells that a task has ended, by itself or by a panic.

@@ -207,26 +207,26 @@ fn judge(path: &Path, boot: &str) -> Evidence {
 
 /// What a lock file says.
 #[derive(Debug, Default)]
-struct Told {
+struct LockContents {
     boot: Option<String>,
     is_durable: bool,
     is_found_dead: bool,
 }
 
-impl Told {
+impl LockContents {
     fn is_of(&self, boot: &str) -> bool {
         self.boot.as_deref() == Some(boot)
     }
 }
 
-fn read(file: &File) -> io::Result<Told> {
+fn read(file: &File) -> io::Result<LockContents> {
     let mut text = String::new();
     file.take(SIZE_MAX).read_to_string(&mut text)?;
     let mut lines = text.lines();
     if lines.next() != Some(FIRST_LINE) {
-        return Ok(Told::default());
+        return Ok(LockContents::default());
     }
-    let mut told = Told { is_durable: true, ..Told::default() };
+    let mut told = LockContents { is_durable: true, ..LockContents::default() };
     for line in lines {
         match line.split_once(' ') {
             Some(("boot", id)) => told.boot = Some(id.to_owned()),

@@ -35,7 +35,7 @@ pub struct MemoryHost(Arc<Mutex<Inner>>);
 
 /// One node's hold.
 #[derive(Debug)]
-pub(super) struct Held {
+pub(super) struct MemoryLock {
     host: MemoryHost,
     node: NodeId,
     start: u64,
@@ -52,7 +52,7 @@ impl MemoryHost {
         self.0.lock().boot.map(|boot| boot.to_string())
     }
 
-    pub(super) fn hold(&self, node: NodeId, is_durable: bool) -> Result<Held, Error> {
+    pub(super) fn hold(&self, node: NodeId, is_durable: bool) -> Result<MemoryLock, Error> {
         let mut inner = self.0.lock();
         let before = inner.processes.get(&node).copied();
         if before.is_some_and(|process| process.is_alive) {
@@ -61,7 +61,7 @@ impl MemoryHost {
         let start = inner.starts.saturating_add(1);
         inner.starts = start;
         inner.processes.insert(node, Process { is_durable, is_alive: true, start });
-        Ok(Held { host: self.clone(), node, start })
+        Ok(MemoryLock { host: self.clone(), node, start })
     }
 
     pub(super) fn is_held(&self, node: NodeId) -> bool {
@@ -76,7 +76,7 @@ impl MemoryHost {
     }
 }
 
-impl Held {
+impl MemoryLock {
     pub(super) fn evidence(&self, node: NodeId) -> Evidence {
         match self.host.0.lock().processes.get(&node) {
             None => Evidence::Unknown,
@@ -131,7 +131,7 @@ impl Held {
     }
 }
 
-impl Drop for Held {
+impl Drop for MemoryLock {
     fn drop(&mut self) {
         let mut inner = self.host.0.lock();
         let process = inner.processes.get_mut(&self.node);

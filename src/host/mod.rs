@@ -44,7 +44,7 @@ pub struct Host(Arc<Hold>);
 #[derive(Debug)]
 enum Hold {
     File(files::LockFile),
-    Memory(memory::Held),
+    Memory(memory::MemoryLock),
     Nothing,
 }
 

@@ -27,7 +27,7 @@ use tokio::sync::watch;
 use tokio::time::Instant;
 
 use super::bind::Patterns;
-use super::fleet::{Fleet, Machine, Way, first_facts};
+use super::fleet::{BootstrapMode, Fleet, Machine, first_facts};
 use super::lifecycle::Phase;
 use super::meter::Meter;
 use super::overview::History;
@@ -208,8 +208,8 @@ fn fleet(
     machine: Option<Arc<dyn Machine>>,
     (is_durable, is_simulated): (bool, bool),
 ) -> (Fleet, BTreeMap<String, String>) {
-    let founds =
-        (Way::of(config) == Way::Any).then(|| machine.as_ref().map_or(0, |it| it.stored()));
+    let founds = (BootstrapMode::of(config) == BootstrapMode::Any)
+        .then(|| machine.as_ref().map_or(0, |it| it.stored()));
     let mut facts = first_facts(config, is_durable, locks.boot(), founds);
     if !is_simulated {
         facts.extend(overview::process_facts());

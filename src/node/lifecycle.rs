@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use futures_util::future::{BoxFuture, join_all};
 use tokio::task::JoinHandle;
 
-use super::fleet::{self, Way};
+use super::fleet::{self, BootstrapMode};
 use super::{Config, Node};
 use crate::consensus::{Backup, Recovered, Refusal, SessionPeer, SessionPeers};
 use crate::ids::SessionId;
@@ -102,19 +102,21 @@ impl Node {
 
 /// What a node tells about itself before it is in a cluster.
 pub(super) fn first_state(config: &Config) -> State {
-    match Way::of(config) {
-        Way::Counted(_) => State::Forming { expect: config.cluster.bootstrap_expect.into() },
-        Way::Alone | Way::Any | Way::Join => State::Joining,
+    match BootstrapMode::of(config) {
+        BootstrapMode::Counted(_) => {
+            State::Forming { expect: config.cluster.bootstrap_expect.into() }
+        }
+        BootstrapMode::Alone | BootstrapMode::Any | BootstrapMode::Join => State::Joining,
     }
 }
 
 /// Takes the node from its start to ready, and keeps its links in step with the sessions. Runs until the node leaves.
 pub(super) async fn run(node: Node, backup: Option<Backup>) {
     node.limit_scripts();
-    let way = Way::of(&node.0.config);
+    let way = BootstrapMode::of(&node.0.config);
     let formed = match backup {
         Some(backup) => node.0.consensus.form_from(backup).await,
-        None if way == Way::Alone => node.0.consensus.form_alone().await,
+        None if way == BootstrapMode::Alone => node.0.consensus.form_alone().await,
         None => Ok(()),
     };
     if let Err(error) = formed {

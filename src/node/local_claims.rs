@@ -32,7 +32,7 @@ struct Names {
 
 /// What this process does with names.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct LocalClaims {
     names: Mutex<Names>,
     /// A name is no longer asked for, or no longer unwanted.
     settled: Notify,
@@ -57,7 +57,7 @@ impl Names {
     }
 }
 
-impl Held {
+impl LocalClaims {
     /// Notes that the state no longer has a claim.
     pub(super) fn end(&self, name: &Bytes, epoch: u64) {
         self.names.lock().end(name, epoch);

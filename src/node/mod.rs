@@ -102,7 +102,7 @@ struct Inner {
     pubsub: PubSub,
     fleet: Fleet,
     tunnels: Tunnels,
-    held: local_claims::Held,
+    held: local_claims::LocalClaims,
     patterns: Patterns,
     ports: ports::Addresses,
     /// The bits of [`Flags`].

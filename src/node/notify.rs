@@ -7,7 +7,7 @@
 use bytes::Bytes;
 
 use super::{Event, Node};
-use crate::consensus::Told;
+use crate::consensus::Announcement;
 use crate::keyspace::{Flags, Notification};
 
 /// How the channels of all notifications begin.
@@ -35,13 +35,13 @@ pub(super) async fn run(node: Node) {
     let told = node.consensus().notifications().clone();
     while let Some(told) = told.next().await {
         match told {
-            Told::Noted { flags, notifications } => {
+            Announcement::Noted { flags, notifications } => {
                 for notification in &notifications {
                     node.announce(flags, notification);
                     tokio::task::coop::consume_budget().await;
                 }
             }
-            Told::Published { index, is_own, messages } => {
+            Announcement::Published { index, is_own, messages } => {
                 for message in messages {
                     let draft = super::scripted::draft(message);
                     if let Err(error) = node.0.pubsub.announce_logged(&draft, index, is_own) {
@@ -50,11 +50,11 @@ pub(super) async fn run(node: Node) {
                     tokio::task::coop::consume_budget().await;
                 }
             }
-            Told::MessagesLost { count } => {
+            Announcement::MessagesLost { count } => {
                 tracing::warn!(?count, "messages of scripts or transactions were not delivered");
                 node.0.pubsub.announce_logged_lost(count);
             }
-            Told::Lost { count } => {
+            Announcement::Lost { count } => {
                 node.0.pubsub.announce_lost(&PREFIXES, count);
                 node.tell(Event::NotificationsLost { count });
             }

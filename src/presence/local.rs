@@ -12,7 +12,7 @@ use tokio::time::timeout;
 
 use super::asked::{Parsed, parse};
 use super::listeners::{Here, Listeners};
-use super::local_state::{State, Waiting};
+use super::local_state::{BlockingOutcome, State};
 use super::{Asked, Error, Presence, Subscription, reading};
 use crate::command::{Operation, Reply};
 use crate::ids::WaitId;
@@ -102,8 +102,8 @@ impl Presence for LocalPresence {
         let time = command.timeout();
         let begun = self.0.state.lock().wait(self.0.clock.read(), Operation::new(0, command));
         let (wait, mut served) = match begun {
-            Waiting::Answered(reply) => return Ok(reply),
-            Waiting::Begun(wait, served) => (wait, served),
+            BlockingOutcome::Answered(reply) => return Ok(reply),
+            BlockingOutcome::Begun(wait, served) => (wait, served),
         };
         let waiter = Waiter(&self.0, wait);
         let reply = match time {

@@ -16,7 +16,7 @@ use crate::time::{Reading, Timestamp, UNNOTICED, UnixOffset};
 
 /// What came of a command that may wait.
 #[derive(Debug)]
-pub(super) enum Waiting {
+pub(super) enum BlockingOutcome {
     /// It was answered at once.
     Answered(Reply),
     /// It waits.
@@ -57,15 +57,15 @@ impl State {
     }
 
     /// Does what may have to wait.
-    pub(super) fn wait(&mut self, clocks: Reading, operation: Operation) -> Waiting {
+    pub(super) fn wait(&mut self, clocks: Reading, operation: Operation) -> BlockingOutcome {
         let now = self.go_on(clocks);
         let reply = self.write(now, Request::One(operation));
         let Reply::Blocked(wait) = reply else {
-            return Waiting::Answered(reply);
+            return BlockingOutcome::Answered(reply);
         };
         let (served, waiting) = oneshot::channel();
         self.blocked.insert(wait, served);
-        Waiting::Begun(wait, waiting)
+        BlockingOutcome::Begun(wait, waiting)
     }
 
     /// Ends a wait, if it is still there, as if its time had run out.

@@ -34,13 +34,13 @@ struct Counts {
 pub(super) struct HandshakeGate(Mutex<Counts>);
 
 /// A counted handshake; gives its place back when dropped.
-struct Place {
+struct HandshakeSlot {
     gate: Arc<HandshakeGate>,
     ip: IpAddr,
 }
 
 impl HandshakeGate {
-    fn enter(self: &Arc<Self>, ip: IpAddr, config: &Config) -> Option<Place> {
+    fn enter(self: &Arc<Self>, ip: IpAddr, config: &Config) -> Option<HandshakeSlot> {
         let mut counts = self.0.lock();
         let of_ip = counts.by_ip.get(&ip).copied().unwrap_or(0);
         if counts.all >= config.handshakes_max || of_ip >= config.handshakes_per_ip_max {
@@ -49,11 +49,11 @@ impl HandshakeGate {
         counts.all += 1;
         counts.by_ip.insert(ip, of_ip + 1);
         drop(counts);
-        Some(Place { gate: Arc::clone(self), ip })
+        Some(HandshakeSlot { gate: Arc::clone(self), ip })
     }
 }
 
-impl Drop for Place {
+impl Drop for HandshakeSlot {
     fn drop(&mut self) {
         let mut counts = self.gate.0.lock();
         counts.all = counts.all.saturating_sub(1);
@@ -165,7 +165,7 @@ pub(super) async fn run(
 async fn guest(
     shared: Arc<Shared>,
     incoming: quinn::Incoming,
-    place: Place,
+    place: HandshakeSlot,
     inbox: mpsc::Sender<Inbound>,
 ) {
     let address = incoming.remote_address();

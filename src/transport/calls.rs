@@ -57,13 +57,13 @@ struct Caller {
 #[derive(Debug, Default)]
 struct State {
     next: u64,
-    waiting: BTreeMap<u64, Waiting>,
+    waiting: BTreeMap<u64, PendingCall>,
     /// Why the stream is over, once it is. Invariant: then `waiting` is empty and stays so.
     over: Option<Error>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingCall {
     /// None once it is written.
     request: Option<Bytes>,
     answer_tx: oneshot::Sender<Result<Bytes, Error>>,
@@ -90,7 +90,7 @@ pub(super) async fn call(
         let _call = caller.calls.acquire().await;
         let _bytes = caller.bytes.acquire_many(size).await;
         let (number, answer) = caller.register(request)?;
-        let _place = Place { caller: &caller, number, is_sent: &mut is_sent };
+        let _place = CallSlot { caller: &caller, number, is_sent: &mut is_sent };
         // The outbox is over only when `over` is set, which has answered already.
         let _queued = caller.outbox.send(number).await;
         answer.await.unwrap_or_else(|_| Err(Error::closed("the caller's stream ended")))
@@ -106,13 +106,13 @@ fn permits(bytes: u64) -> u32 {
 }
 
 /// A caller's place in the table; given up when dropped, so that a late answer finds nobody.
-struct Place<'a> {
+struct CallSlot<'a> {
     caller: &'a Caller,
     number: u64,
     is_sent: &'a mut bool,
 }
 
-impl Drop for Place<'_> {
+impl Drop for CallSlot<'_> {
     fn drop(&mut self) {
         let left = self.caller.state.lock().waiting.remove(&self.number);
         *self.is_sent = left.is_none_or(|waiting| waiting.request.is_none());
@@ -168,7 +168,7 @@ impl Caller {
         }
         let number = state.next;
         state.next += 1;
-        state.waiting.insert(number, Waiting { request: Some(request), answer_tx });
+        state.waiting.insert(number, PendingCall { request: Some(request), answer_tx });
         Ok((number, answer))
     }
 

@@ -53,7 +53,7 @@ impl Default for Link {
 
 /// One copy of a datagram that arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Copy {
+pub(super) struct Arrival {
     /// How long it takes.
     pub(super) after: Duration,
     /// Where and how it is changed, if it is: a random number.
@@ -93,13 +93,13 @@ impl Link {
     }
 
     /// Decides which copies of a datagram of `length` bytes arrive.
-    pub(super) fn copies(&self, draws: &Draws, length: usize) -> Vec<Copy> {
+    pub(super) fn copies(&self, draws: &Draws, length: usize) -> Vec<Arrival> {
         if draws.lost < self.loss || length > self.size_max {
             return Vec::new();
         }
         let count = if draws.twice < self.duplication { 2 } else { 1 };
         let chances = draws.late.iter().zip(draws.corrupted).zip(draws.place);
-        let copy = |((late, corrupted), place): ((&f64, f64), u64)| Copy {
+        let copy = |((late, corrupted), place): ((&f64, f64), u64)| Arrival {
             after: self.delay + self.jitter.mul_f64(*late),
             corruption: (corrupted < self.corruption && length > 0).then_some(place),
         };
@@ -107,7 +107,7 @@ impl Link {
     }
 }
 
-impl Copy {
+impl Arrival {
     /// What arrives of `bytes`.
     pub(super) fn contents(&self, bytes: &Bytes) -> Bytes {
         let Some(place) = self.corruption else { return bytes.clone() };

@@ -72,13 +72,13 @@ type Outcome = Option<Result<Arc<Link>, Error>>;
 
 /// What there is at one address.
 #[derive(Debug, Default)]
-struct Place {
+struct AddressState {
     link: Option<Arc<Link>>,
     /// The dials under way, by the node that was asked for; none is whoever is there.
     dials: BTreeMap<Option<NodeId>, watch::Receiver<Outcome>>,
 }
 
-impl Place {
+impl AddressState {
     fn up(&self) -> Option<&Arc<Link>> {
         self.link.as_ref().filter(|link| link.is_up())
     }
@@ -86,12 +86,12 @@ impl Place {
 
 /// The table of links by address.
 #[derive(Debug, Default)]
-pub(super) struct Links(Mutex<BTreeMap<SocketAddr, Place>>);
+pub(super) struct Links(Mutex<BTreeMap<SocketAddr, AddressState>>);
 
 impl Links {
     /// Gives the links that are up.
     pub(super) fn up(&self) -> Vec<Arc<Link>> {
-        self.0.lock().values().filter_map(Place::up).cloned().collect()
+        self.0.lock().values().filter_map(AddressState::up).cloned().collect()
     }
 
     /// Ends every link, so that the next one asked for is dialled; tells how many were up.

@@ -22,7 +22,7 @@ use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use tokio::time::{Instant, Sleep};
 
-use super::fate::{Copy, Draws, Link};
+use super::fate::{Arrival, Draws, Link};
 
 /// The most datagrams that wait for one socket; more are lost, as in a kernel.
 const WAITING_MAX: usize = 4_096;
@@ -223,7 +223,7 @@ impl Wires {
         from: SocketAddr,
         to: SocketAddr,
         bytes: &[u8],
-    ) -> Vec<Copy> {
+    ) -> Vec<Arrival> {
         let length = bytes.len();
         let link = self.links.get(&(from, to)).copied().unwrap_or(self.default);
         // Drawn for each datagram, lost or not, so that a cut does not shift the fates of the others.

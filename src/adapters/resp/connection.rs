@@ -15,7 +15,7 @@ use super::output::{LARGE, Output};
 use super::registry::Card;
 use super::server::Shared;
 use super::transaction::Transaction;
-use super::turn::Turn;
+use super::turn::TimeSlice;
 use crate::bridge::Proxy;
 use crate::command::{Reply, Watched};
 use crate::consensus::Client;
@@ -34,7 +34,7 @@ pub(super) struct Connection {
     /// Replies and pushes on their way to the client.
     pub(super) out: Output,
     /// What is left of its turn.
-    pub(super) turn: Turn,
+    pub(super) turn: TimeSlice,
     pub(super) version: Version,
     pub(super) database: u8,
     pub(super) is_authenticated: bool,
@@ -83,7 +83,7 @@ impl Connection {
             shared,
             card,
             out: Output::default(),
-            turn: Turn::default(),
+            turn: TimeSlice::default(),
             version: Version::Resp2,
             database: 0,
             is_authenticated,

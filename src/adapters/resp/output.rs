@@ -8,7 +8,7 @@ use std::collections::VecDeque;
 use bytes::{Buf, Bytes, BytesMut};
 
 use super::reply::{self, PART, Writing};
-use super::turn::Turn;
+use super::turn::TimeSlice;
 use crate::command::Reply;
 use crate::resp::{Encoder, Version};
 
@@ -148,7 +148,7 @@ impl Output {
     }
 
     /// Drops all that waits, step by step: a large reply has many values to free.
-    pub(super) async fn discard(mut self, turn: &mut Turn) {
+    pub(super) async fn discard(mut self, turn: &mut TimeSlice) {
         loop {
             let count = self.chunk().len();
             if count == 0 {

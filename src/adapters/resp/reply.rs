@@ -4,7 +4,7 @@
 
 use bytes::{Bytes, BytesMut};
 
-use super::turn::Turn;
+use super::turn::TimeSlice;
 use crate::command::Reply;
 use crate::resp::{Encoder, Version};
 
@@ -88,7 +88,7 @@ fn items(reply: &Reply) -> &[Reply] {
 }
 
 /// Gives [`Reply::size`], and lets others run while it looks at many elements.
-pub(super) async fn size(reply: &Reply, turn: &mut Turn) -> usize {
+pub(super) async fn size(reply: &Reply, turn: &mut TimeSlice) -> usize {
     let items = items(reply);
     if items.len() < MEASURED {
         return reply.size();

@@ -11,7 +11,7 @@ use bytes::Bytes;
 use super::connection::Connection;
 use super::discovery::serving_within;
 use super::server::Shared;
-use super::turn::Turn;
+use super::turn::TimeSlice;
 use crate::command::{Command, DatabaseCommand, Operation, Reply, Request};
 use crate::node::{self, Door};
 
@@ -91,7 +91,7 @@ impl Share {
         self.place.map_or(0, part)
     }
 
-    async fn keep(self, keys: &mut Vec<Reply>, turn: &mut Turn) {
+    async fn keep(self, keys: &mut Vec<Reply>, turn: &mut TimeSlice) {
         for (at, key) in std::mem::take(keys).into_iter().enumerate() {
             if matches!(&key, Reply::Bulk(name) if self.has(name)) {
                 keys.push(key);

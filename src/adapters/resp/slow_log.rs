@@ -52,11 +52,11 @@ impl First {
 pub(super) struct SlowLog {
     /// From how many microseconds on a command is slow; none is if that is negative.
     slower_than: AtomicI64,
-    kept: Mutex<Kept>,
+    kept: Mutex<RecentEntries>,
 }
 
 #[derive(Debug)]
-struct Kept {
+struct RecentEntries {
     /// The newest first.
     entries: VecDeque<Entry>,
     entries_max: usize,
@@ -66,7 +66,7 @@ struct Kept {
 impl Default for SlowLog {
     /// As in Redis.
     fn default() -> Self {
-        let kept = Kept { entries: VecDeque::new(), entries_max: 128, next: 0 };
+        let kept = RecentEntries { entries: VecDeque::new(), entries_max: 128, next: 0 };
         Self { slower_than: AtomicI64::new(10_000), kept: Mutex::new(kept) }
     }
 }

@@ -10,17 +10,17 @@ const BYTES: usize = 256;
 
 /// What is left of a connection's turn.
 #[derive(Debug)]
-pub(super) struct Turn {
+pub(super) struct TimeSlice {
     left: usize,
 }
 
-impl Default for Turn {
+impl Default for TimeSlice {
     fn default() -> Self {
         Self { left: TURN }
     }
 }
 
-impl Turn {
+impl TimeSlice {
     /// Counts work that was done; lets others run when the turn is over.
     ///
     /// Cancel safety: safe.

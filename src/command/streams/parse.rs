@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::stream::{After, Kept, StreamCommand, Trim};
+use super::stream::{After, StreamCommand, Trim, TrimRule};
 use super::stream_id::{NewId, StreamId};
 use crate::command::Command;
 use crate::command::arguments::{Arguments, parse_integer};
@@ -71,7 +71,7 @@ pub(crate) fn trim(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
 /// What XADD and XTRIM have in common.
 #[derive(Default)]
 struct Options {
-    kept: Option<Kept>,
+    kept: Option<TrimRule>,
     is_rough: bool,
     limit: Option<u64>,
 }
@@ -95,11 +95,11 @@ impl Options {
             }
             self.kept = Some(if is_length {
                 let length = u64::try_from(arguments.integer()?);
-                Kept::Newest(
+                TrimRule::Newest(
                     length.map_err(|_| Error::text("ERR The MAXLEN argument must be >= 0."))?,
                 )
             } else {
-                Kept::From(StreamId::parse(&arguments.take()?, 0)?)
+                TrimRule::From(StreamId::parse(&arguments.take()?, 0)?)
             });
             return Ok(true);
         }

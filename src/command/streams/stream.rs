@@ -16,18 +16,21 @@ use crate::command::table::{Rows, Spec};
 
 /// What stays when the oldest entries are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Kept {
+pub enum TrimRule {
     /// The newest ones, so many (`MAXLEN`).
     Newest(u64),
     /// This one and all behind it (`MINID`).
     From(StreamId),
 }
 
+/// The earlier name of [`TrimRule`].
+pub use self::TrimRule as Kept;
+
 /// How the oldest entries are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trim {
     /// What stays.
-    pub kept: Kept,
+    pub kept: TrimRule,
     /// Whether some more may stay (`~`): only whole blocks of entries go.
     pub is_rough: bool,
     /// The most to remove; 0 for no limit.

@@ -12,7 +12,7 @@ use crate::command::{Command, StringCommand};
 
 /// What is told of the text that two strings have in common.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Told {
+pub enum LcsOutput {
     /// The text.
     Text,
     /// Its length (`LEN`).
@@ -25,6 +25,9 @@ pub enum Told {
         with_lengths: bool,
     },
 }
+
+/// The earlier name of [`LcsOutput`].
+pub use self::LcsOutput as Told;
 
 /// The longest text that two strings have in common, with gaps.
 ///
@@ -39,7 +42,7 @@ pub struct Common {
     /// The keys of the strings.
     pub keys: [Bytes; 2],
     /// What is told.
-    pub told: Told,
+    pub told: LcsOutput,
 }
 
 pub(in crate::command) const SPECS: &[Spec] = &[Rows("string").keyed(
@@ -73,9 +76,9 @@ fn common(arguments: &mut Arguments<'_>) -> Result<Command, Error> {
             let text = "ERR If you want both the length and indexes, please just use IDX.";
             return Err(Error::text(text));
         }
-        (true, false) => Told::Length,
-        (false, true) => Told::Places { least, with_lengths },
-        (false, false) => Told::Text,
+        (true, false) => LcsOutput::Length,
+        (false, true) => LcsOutput::Places { least, with_lengths },
+        (false, false) => LcsOutput::Text,
     };
     Ok(Command::String(StringCommand::Common(Common { keys, told })))
 }

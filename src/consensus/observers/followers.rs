@@ -28,7 +28,7 @@ pub(crate) struct Fed {
 
 /// A snapshot in use.
 #[derive(Clone, Debug)]
-pub(crate) struct Held {
+pub(crate) struct SnapshotInUse {
     pub(crate) meta: SnapshotMeta,
     pub(crate) snapshot: SnapshotData,
     pub(crate) used: Instant,
@@ -43,16 +43,16 @@ pub(crate) struct Followers {
     /// By the number of their stream.
     fed: Mutex<BTreeMap<u64, Fed>>,
     pub(crate) count: watch::Sender<usize>,
-    pub(crate) held: Mutex<Option<Held>>,
+    pub(crate) held: Mutex<Option<SnapshotInUse>>,
 }
 
 /// A follower's place; gives it up when dropped.
-pub(crate) struct Place<'a> {
+pub(crate) struct FollowerSlot<'a> {
     followers: &'a Followers,
     pub(crate) number: u64,
 }
 
-impl Drop for Place<'_> {
+impl Drop for FollowerSlot<'_> {
     fn drop(&mut self) {
         let mut fed = self.followers.fed.lock();
         fed.remove(&self.number);
@@ -87,7 +87,7 @@ impl Followers {
         fed: Fed,
         applied: u64,
         admit: impl FnOnce(usize) -> Result<(), E>,
-    ) -> Result<Place<'_>, E> {
+    ) -> Result<FollowerSlot<'_>, E> {
         let mut all = self.fed.lock();
         // A node that comes again has lost its earlier stream, whether or not this side has seen that.
         all.retain(|_, other| other.node != fed.node);
@@ -99,7 +99,7 @@ impl Followers {
         all.insert(number, fed);
         self.count.send_replace(all.len());
         drop(all);
-        Ok(Place { followers: self, number })
+        Ok(FollowerSlot { followers: self, number })
     }
 
     pub(crate) fn note(&self, number: u64, next: u64) -> bool {

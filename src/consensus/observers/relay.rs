@@ -19,7 +19,7 @@ use openraft::raft::AppendEntriesRequest;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-use super::followers::{Fed, HELD_MAX, Held};
+use super::followers::{Fed, HELD_MAX, SnapshotInUse};
 use super::ring::Found;
 use super::shared::Observers;
 use super::sources::{self, Supplier};
@@ -294,7 +294,7 @@ impl Feed<'_> {
 
     /// Sends the newest snapshot, or goes on with the one that the follower has begun.
     async fn send_snapshot(&mut self) -> Result<(), Error> {
-        let Held { meta, snapshot, .. } = self.take_snapshot().await?;
+        let SnapshotInUse { meta, snapshot, .. } = self.take_snapshot().await?;
         let Some(last) = meta.last_log_id else {
             return Err(over("an empty snapshot"));
         };
@@ -322,7 +322,7 @@ impl Feed<'_> {
     }
 
     /// The snapshot that others are taking, if entries follow it in the log; else the newest, or a new one.
-    async fn take_snapshot(&mut self) -> Result<Held, Error> {
+    async fn take_snapshot(&mut self) -> Result<SnapshotInUse, Error> {
         let deadline = Instant::now() + PATIENCE;
         while Instant::now() < deadline {
             let purged = self.shared.replica.log.purged().map_or(0, |id| id.index());
@@ -340,7 +340,7 @@ impl Feed<'_> {
             let taken = taken.map_err(|_| over("the engine has stopped"))?;
             if let Some(taken) = taken.filter(|taken| is_usable(&taken.meta)) {
                 let (meta, snapshot) = (taken.meta, taken.snapshot);
-                let held = Held { meta, snapshot, used: Instant::now() };
+                let held = SnapshotInUse { meta, snapshot, used: Instant::now() };
                 *self.shared.followers.held.lock() = Some(held);
                 continue;
             }

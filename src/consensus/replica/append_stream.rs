@@ -39,7 +39,7 @@ pub(super) struct AppendStream<S> {
 }
 
 /// What a stream turns to next.
-enum Turn {
+enum NextStep {
     Send(Option<AppendEntriesRequest<Types>>),
     /// What was held back goes now.
     Release,
@@ -83,8 +83,8 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
         loop {
             match self.turn().await {
                 None => return Ok(None),
-                Some(Turn::Send(None)) => self.input = None,
-                Some(Turn::Send(Some(request))) => {
+                Some(NextStep::Send(None)) => self.input = None,
+                Some(NextStep::Send(Some(request))) => {
                     let was_holding = self.outbox.is_holding();
                     if let Some(request) = self.outbox.put(request) {
                         self.send(&request).await?;
@@ -92,12 +92,12 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
                         self.patience.as_mut().reset(Instant::now() + HELD_MAX);
                     }
                 }
-                Some(Turn::Release) => {
+                Some(NextStep::Release) => {
                     if let Some(request) = self.outbox.release() {
                         self.send(&request).await?;
                     }
                 }
-                Some(Turn::Answer(answer)) => {
+                Some(NextStep::Answer(answer)) => {
                     self.under_way = self.under_way.saturating_sub(1);
                     let answer = answer.map_err(|error| unreachable(&error))?;
                     let told = |text: &str| RPCError::Unreachable(Unreachable::from_string(text));
@@ -120,13 +120,13 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
         Ok(())
     }
 
-    async fn turn(&mut self) -> Option<Turn> {
+    async fn turn(&mut self) -> Option<NextStep> {
         if let Some(first) = self.first.take() {
-            return Some(Turn::Send(Some(first)));
+            return Some(NextStep::Send(Some(first)));
         }
         let (is_holding, may_send) = (self.outbox.is_holding(), self.under_way < self.most);
         if self.outbox.is_due() && may_send || self.input.is_none() && self.under_way == 0 {
-            return is_holding.then_some(Turn::Release);
+            return is_holding.then_some(NextStep::Release);
         }
         let request = async {
             match &mut self.input {
@@ -136,10 +136,10 @@ impl<S: Stream<Item = AppendEntriesRequest<Types>> + Unpin + Send + 'static> App
         };
         Some(tokio::select! {
             biased;
-            answer = self.receiver.receive(), if self.under_way > 0 => Turn::Answer(answer),
-            () = &mut self.patience, if is_holding && may_send => Turn::Release,
-            request = request, if may_send => Turn::Send(request),
-            () = self.outbox.wanted(), if is_holding && may_send => Turn::Release,
+            answer = self.receiver.receive(), if self.under_way > 0 => NextStep::Answer(answer),
+            () = &mut self.patience, if is_holding && may_send => NextStep::Release,
+            request = request, if may_send => NextStep::Send(request),
+            () = self.outbox.wanted(), if is_holding && may_send => NextStep::Release,
         })
     }
 }

@@ -28,7 +28,7 @@ pub(crate) struct Begun {
 
 /// A lease that was taken.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Held {
+pub(crate) struct GrantedLease {
     footing: u64,
     /// What was committed by then.
     pub(crate) committed: u64,
@@ -36,7 +36,7 @@ pub(crate) struct Held {
     until: Duration,
 }
 
-impl Held {
+impl GrantedLease {
     /// Tells whether it holds, and has held since it was taken.
     pub(crate) fn holds(&self, now: Begun) -> bool {
         now.at < self.until && now.footing == self.footing
@@ -45,7 +45,7 @@ impl Held {
 
 #[derive(Debug, Default)]
 struct Inner {
-    held: Option<Held>,
+    held: Option<GrantedLease>,
     /// The leadership in which this node has called for another leader.
     renounced: Option<Vote>,
 }
@@ -63,12 +63,12 @@ impl Lease {
         let mut lease = self.0.lock();
         let is_later = lease.held.is_none_or(|held| held.footing != footing || held.until < until);
         if is_later && lease.renounced != Some(vote) {
-            lease.held = Some(Held { footing, committed, renew_at, until });
+            lease.held = Some(GrantedLease { footing, committed, renew_at, until });
         }
     }
 
     /// The lease that was taken last, which may be over.
-    pub(crate) fn last(&self) -> Option<Held> {
+    pub(crate) fn last(&self) -> Option<GrantedLease> {
         self.0.lock().held
     }
 

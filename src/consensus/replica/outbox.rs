@@ -35,7 +35,7 @@ pub(super) const HELD_MAX: Duration = Duration::from_millis(1);
 const HELD_BYTES_MAX: usize = 64 * 1024;
 
 /// A request that is not sent yet.
-struct Held {
+struct UnsentRequest {
     request: Request,
     bytes: usize,
     /// It does not wait for company, only for its turn.
@@ -49,7 +49,7 @@ pub(crate) struct Outbox {
     follower: NodeId,
     /// Whether the follower knows [`COMMIT_NEXT`].
     can_commit: bool,
-    held: Option<Held>,
+    held: Option<UnsentRequest>,
     /// Changes when a follower is about to wait for what is committed.
     wanted: watch::Receiver<()>,
     /// The last entry for which somebody may wait at the follower, or at a node that it feeds.
@@ -125,7 +125,7 @@ impl Outbox {
             let follows = earlier.request.vote == request.vote
                 && end_of(&earlier.request) == request.prev_log_id;
             if !follows || bytes > HELD_BYTES_MAX {
-                self.held = Some(Held { request, bytes, is_due: true });
+                self.held = Some(UnsentRequest { request, bytes, is_due: true });
                 return Some(earlier.request);
             }
             earlier.request.entries.append(&mut request.entries);
@@ -135,7 +135,7 @@ impl Outbox {
         if !may_wait || bytes > HELD_BYTES_MAX {
             return Some(request);
         }
-        self.held = Some(Held { request, bytes, is_due: false });
+        self.held = Some(UnsentRequest { request, bytes, is_due: false });
         None
     }
 

@@ -32,7 +32,7 @@ pub(crate) struct Traits {
 
 /// The way to one node.
 #[derive(Debug)]
-struct Way {
+struct PeerPath {
     samples: VecDeque<Duration>,
     round_trip: Duration,
     /// The shortest one of the link, which no load changes.
@@ -51,7 +51,7 @@ pub(crate) fn settled(known: Duration, measured: Duration) -> Duration {
 #[derive(Debug, Default)]
 pub(crate) struct Peers {
     traits: Mutex<BTreeMap<NodeId, Traits>>,
-    ways: Mutex<BTreeMap<NodeId, Way>>,
+    ways: Mutex<BTreeMap<NodeId, PeerPath>>,
 }
 
 impl Peers {
@@ -78,7 +78,7 @@ impl Peers {
             way.missed < KEPT
         });
         for (node, shortest, smoothed) in links {
-            let fresh = Way {
+            let fresh = PeerPath {
                 samples: VecDeque::new(),
                 round_trip: Duration::ZERO,
                 distance: Duration::ZERO,

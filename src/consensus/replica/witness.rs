@@ -112,7 +112,7 @@ pub struct Deed {
 
 /// A session, as a snapshot has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Kept {
+pub struct SnapshotSession {
     /// Its id.
     pub session: SessionId,
     /// Its node.
@@ -120,6 +120,9 @@ pub struct Kept {
     /// The last serial that was applied.
     pub serial: u64,
 }
+
+/// The earlier name of [`SnapshotSession`].
+pub use self::SnapshotSession as Kept;
 
 /// A state that took the place of another.
 #[derive(Clone, Debug)]
@@ -135,7 +138,7 @@ pub struct Installed {
     /// The revision.
     pub revision: u64,
     /// The live sessions.
-    pub sessions: Vec<Kept>,
+    pub sessions: Vec<SnapshotSession>,
 }
 
 /// Something that happened.
@@ -264,7 +267,7 @@ pub(crate) fn installed(
     keyspace: &Keyspace,
 ) -> Seen {
     let configs = membership.membership().get_joint_config();
-    let sessions = keyspace.sessions().iter().map(|(id, session)| Kept {
+    let sessions = keyspace.sessions().iter().map(|(id, session)| SnapshotSession {
         session: *id,
         node: session.node,
         serial: session.last_serial(),

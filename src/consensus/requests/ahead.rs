@@ -19,7 +19,7 @@ pub(super) type LeaderId = openraft::type_config::alias::CommittedLeaderIdOf<Typ
 /// The place where all entries of this node pass, one at a time.
 #[derive(Debug, Default)]
 pub(crate) struct Order {
-    pub(super) turn: Mutex<Turn>,
+    pub(super) turn: Mutex<OrderState>,
     pub(super) patience: Arc<Patience>,
     pub(super) settings: parking_lot::Mutex<Settings>,
 }
@@ -41,7 +41,7 @@ impl Default for Settings {
 
 /// What goes from one entry to the next.
 #[derive(Debug, Default)]
-pub(super) struct Turn {
+pub(super) struct OrderState {
     pub(super) ahead: Option<Ahead>,
     pub(super) engine: Option<Box<dyn Interpreter>>,
 }

@@ -9,14 +9,14 @@ pub(crate) const WAITING_MAX: usize = 1024;
 
 /// Who waits for an index.
 #[derive(Debug)]
-pub(crate) struct Waiting(pub(crate) oneshot::Sender<Option<u64>>);
+pub(crate) struct IndexWaiter(pub(crate) oneshot::Sender<Option<u64>>);
 
 /// Where those who wait stand.
 #[derive(Debug)]
-pub(crate) struct IndexQueue(mpsc::Sender<Waiting>);
+pub(crate) struct IndexQueue(mpsc::Sender<IndexWaiter>);
 
 impl IndexQueue {
-    pub(crate) fn new() -> (Self, mpsc::Receiver<Waiting>) {
+    pub(crate) fn new() -> (Self, mpsc::Receiver<IndexWaiter>) {
         let (queue, inbox) = mpsc::channel(WAITING_MAX);
         (Self(queue), inbox)
     }
@@ -24,13 +24,13 @@ impl IndexQueue {
     /// Has the voters asked though nobody waits.
     pub(super) fn renew(&self) {
         // Where many wait, they are asked anyway.
-        let _full = self.0.try_send(Waiting(oneshot::channel().0));
+        let _full = self.0.try_send(IndexWaiter(oneshot::channel().0));
     }
 
     /// The committed index, once a majority of the voters has told its votes.
     pub(crate) async fn index(&self) -> Option<u64> {
         let (done, index) = oneshot::channel();
-        self.0.send(Waiting(done)).await.ok()?;
+        self.0.send(IndexWaiter(done)).await.ok()?;
         index.await.ok()?
     }
 }

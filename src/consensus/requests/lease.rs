@@ -13,7 +13,7 @@ use openraft::{Instant as _, RaftState};
 use tokio::time::timeout;
 
 use super::shared::Requests;
-use crate::consensus::replica::lease::Held;
+use crate::consensus::replica::lease::GrantedLease;
 use crate::consensus::replica::raft::Types;
 use crate::consensus::replica::restart::PROMISE_MAX;
 use crate::consensus::replica::wire::Answer;
@@ -26,12 +26,12 @@ const APPLY_MAX: Duration = Duration::from_millis(100);
 
 impl Requests {
     /// Tells whether a lease holds, and has held since it was taken.
-    pub(super) fn holds(&self, lease: &Held) -> bool {
+    pub(super) fn holds(&self, lease: &GrantedLease) -> bool {
         lease.holds(self.replica.stand()) && !self.replica.yield_promise.is_bound()
     }
 
     /// The lease of this node, if it has one that holds.
-    pub(super) fn held_lease(&self) -> Option<Held> {
+    pub(super) fn held_lease(&self) -> Option<GrantedLease> {
         self.replica.lease.last().filter(|lease| self.holds(lease))
     }
 

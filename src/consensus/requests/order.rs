@@ -20,7 +20,7 @@ use openraft::errors::ClientWriteError;
 use openraft::impls::OneshotResponder;
 use tokio::time::Instant;
 
-use super::ahead::{Ahead, Extent, LeaderId, Settings, Turn};
+use super::ahead::{Ahead, Extent, LeaderId, OrderState, Settings};
 use super::shared::Requests;
 use crate::codec;
 use crate::command::settings::Setting;
@@ -96,7 +96,7 @@ impl Requests {
     }
 
     /// Keeps the fork in step with the log, as long as that is worth it.
-    fn follow(&self, turn: &mut Turn, entry: &Entry) -> Option<Ahead> {
+    fn follow(&self, turn: &mut OrderState, entry: &Entry) -> Option<Ahead> {
         let mut ahead = turn.ahead.take()?;
         // The index of an entry, which names the session that it opens, is known only in the log.
         let is_open = matches!(entry.action, Action::Open { .. });
@@ -109,7 +109,11 @@ impl Requests {
         None
     }
 
-    async fn append_scripts(&self, turn: &mut Turn, action: Action) -> Result<Outcome, Refused> {
+    async fn append_scripts(
+        &self,
+        turn: &mut OrderState,
+        action: Action,
+    ) -> Result<Outcome, Refused> {
         let Action::Batch { session, serial, acknowledged, mut requests } = action else {
             unreachable!("only batches have scripts")
         };

@@ -27,7 +27,7 @@ use futures_util::stream::FuturesUnordered;
 use openraft::RaftState;
 use tokio::sync::mpsc;
 
-use super::index_queue::{WAITING_MAX, Waiting};
+use super::index_queue::{IndexWaiter, WAITING_MAX};
 use super::shared::Requests;
 use crate::consensus::replica::raft::{Types, Vote};
 use crate::consensus::replica::wire::{Answer, Call};
@@ -39,7 +39,7 @@ const VOTE_MAX: Duration = Duration::from_millis(500);
 const ROUNDS_MAX: usize = 4;
 
 /// Asks the voters for those who wait. Runs until the node is dropped.
-pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Waiting>) {
+pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<IndexWaiter>) {
     let mut rounds = FuturesUnordered::new();
     let mut waiting = Vec::new();
     loop {
@@ -56,9 +56,9 @@ pub(crate) async fn run(shared: Arc<Requests>, mut inbox: mpsc::Receiver<Waiting
     }
 }
 
-async fn round(shared: &Requests, waiting: Vec<Waiting>) {
+async fn round(shared: &Requests, waiting: Vec<IndexWaiter>) {
     let index = shared.index_of_majority().await;
-    for Waiting(done) in waiting {
+    for IndexWaiter(done) in waiting {
         // Who went away needs no answer.
         let _gone = done.send(index);
     }

@@ -42,14 +42,14 @@ const ENOUGH: usize = 128;
 
 /// The open way to a leader. Ends by itself when the leader takes no more.
 #[derive(Debug)]
-struct Way {
+struct LeaderStream {
     leader: NodeId,
     outbox: mpsc::Sender<Forwarded>,
     /// Gives the serial from which on nothing is in the leader's log, if that is certain.
     end: JoinHandle<Option<u64>>,
 }
 
-impl Drop for Way {
+impl Drop for LeaderStream {
     fn drop(&mut self) {
         self.end.abort();
     }
@@ -60,7 +60,7 @@ pub(crate) struct Writer {
     shared: Arc<Requests>,
     queue: mpsc::Receiver<Submission>,
     held: VecDeque<Submission>,
-    way: Option<Way>,
+    way: Option<LeaderStream>,
     opening: Option<JoinHandle<()>>,
     retry: Duration,
     /// Whether the last batch had several callers.
@@ -316,14 +316,14 @@ async fn another(leaders: &mut Option<ServerMetrics>) -> bool {
     }
 }
 
-async fn end_of(way: &mut Option<Way>) -> Option<u64> {
+async fn end_of(way: &mut Option<LeaderStream>) -> Option<u64> {
     match way {
         Some(way) => (&mut way.end).await.unwrap_or(None),
         None => std::future::pending().await,
     }
 }
 
-fn open_way(shared: &Arc<Requests>, leader: NodeId, placement: &Placement) -> Way {
+fn open_way(shared: &Arc<Requests>, leader: NodeId, placement: &Placement) -> LeaderStream {
     let least = shared.replica.state.pending.len();
     let most = shared.replica.config.batches_in_flight_max.max(least).saturating_mul(2).max(1);
     let (outbox, mut inbox) = mpsc::channel(most);
@@ -336,7 +336,7 @@ fn open_way(shared: &Arc<Requests>, leader: NodeId, placement: &Placement) -> Wa
             forward(&shared, &peer, &mut inbox).await
         }
     });
-    Way { leader, outbox, end }
+    LeaderStream { leader, outbox, end }
 }
 
 /// Sends batches to another node that leads.

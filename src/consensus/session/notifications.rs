@@ -23,7 +23,7 @@ const MESSAGE_BYTES_MAX: usize = 64 * 1024 * 1024;
 
 /// What the node must tell its listeners.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Told {
+pub enum Announcement {
     /// This happened, in this order.
     Noted {
         /// The flags when it was applied.
@@ -53,16 +53,18 @@ pub enum Told {
 }
 
 fn weight(message: &Message) -> usize {
-    size_of::<Told>().saturating_add(message.channel.len()).saturating_add(message.payload.len())
+    size_of::<Announcement>()
+        .saturating_add(message.channel.len())
+        .saturating_add(message.payload.len())
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
-    queue: VecDeque<Told>,
+struct NotificationQueue {
+    queue: VecDeque<Announcement>,
     notifications: usize,
     bytes: usize,
     message_bytes: usize,
-    /// How many [`Told::Published`] were taken.
+    /// How many [`Announcement::Published`] were taken.
     taken: u64,
     is_closed: bool,
 }
@@ -72,11 +74,11 @@ struct Waiting {
 pub struct Notifications {
     /// The bits of [`Flags`].
     flags: AtomicU16,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<NotificationQueue>,
     changed: Notify,
     /// Whether messages are wanted. Those that a node catches up with at its start are not.
     wants_messages: AtomicBool,
-    /// How many [`Told::Published`] were put, and how many of them are delivered.
+    /// How many [`Announcement::Published`] were put, and how many of them are delivered.
     published: AtomicU64,
     delivered: watch::Sender<u64>,
 }
@@ -105,7 +107,7 @@ impl Notifications {
         if fits {
             waiting.notifications = waiting.notifications.saturating_add(count);
             waiting.bytes = waiting.bytes.saturating_add(bytes);
-            waiting.queue.push_back(Told::Noted { flags, notifications });
+            waiting.queue.push_back(Announcement::Noted { flags, notifications });
         } else {
             waiting.lose(Some(count as u64));
         }
@@ -144,7 +146,7 @@ impl Notifications {
             let mut waiting = self.waiting.lock();
             waiting.message_bytes =
                 messages.iter().map(weight).fold(waiting.message_bytes, usize::saturating_add);
-            waiting.queue.push_back(Told::Published { index, is_own, messages });
+            waiting.queue.push_back(Announcement::Published { index, is_own, messages });
             self.published.fetch_add(1, Ordering::SeqCst);
         }
         self.put(flags, notifications.collect());
@@ -158,15 +160,16 @@ impl Notifications {
         }
         let mut waiting = self.waiting.lock();
         // Losses of both kinds in turn must not make the queue grow.
-        let is_loss =
-            |told: &&mut Told| matches!(told, Told::Lost { .. } | Told::MessagesLost { .. });
+        let is_loss = |told: &&mut Announcement| {
+            matches!(told, Announcement::Lost { .. } | Announcement::MessagesLost { .. })
+        };
         let mut last = waiting.queue.iter_mut().rev().take_while(is_loss);
-        if let Some(Told::MessagesLost { count }) =
-            last.find(|told| matches!(told, Told::MessagesLost { .. }))
+        if let Some(Announcement::MessagesLost { count }) =
+            last.find(|told| matches!(told, Announcement::MessagesLost { .. }))
         {
             *count = count.zip(more).map(|(count, more)| count.saturating_add(more));
         } else {
-            waiting.queue.push_back(Told::MessagesLost { count: more });
+            waiting.queue.push_back(Announcement::MessagesLost { count: more });
         }
         self.changed.notify_one();
     }
@@ -201,7 +204,7 @@ impl Notifications {
     ///
     /// # Cancel safety
     /// Safe: it is taken only when it is returned.
-    pub async fn next(&self) -> Option<Told> {
+    pub async fn next(&self) -> Option<Announcement> {
         let taken = self.waiting.lock().taken;
         self.delivered.send_if_modified(|it| std::mem::replace(it, taken.max(*it)) < taken);
         loop {
@@ -215,24 +218,24 @@ impl Notifications {
     }
 }
 
-impl Waiting {
+impl NotificationQueue {
     fn lose(&mut self, more: Option<u64>) {
-        if let Some(Told::Lost { count }) = self.queue.back_mut() {
+        if let Some(Announcement::Lost { count }) = self.queue.back_mut() {
             *count = count.zip(more).map(|(count, more)| count.saturating_add(more));
         } else {
-            self.queue.push_back(Told::Lost { count: more });
+            self.queue.push_back(Announcement::Lost { count: more });
         }
     }
 
     /// Takes what is next, and tells whether nothing comes any more if that is none.
-    fn take(&mut self) -> (Option<Told>, bool) {
+    fn take(&mut self) -> (Option<Announcement>, bool) {
         let told = self.queue.pop_front();
-        if let Some(Told::Noted { notifications, .. }) = &told {
+        if let Some(Announcement::Noted { notifications, .. }) = &told {
             let bytes = notifications.iter().map(|notification| notification.key.len());
             self.notifications = self.notifications.saturating_sub(notifications.len());
             self.bytes = self.bytes.saturating_sub(bytes.sum());
         }
-        if let Some(Told::Published { messages, .. }) = &told {
+        if let Some(Announcement::Published { messages, .. }) = &told {
             self.message_bytes =
                 messages.iter().map(weight).fold(self.message_bytes, usize::saturating_sub);
             self.taken = self.taken.saturating_add(1);
@@ -259,10 +262,12 @@ mod tests {
         told.put(flags, some(3));
         told.put(flags, some(1));
         told.put(flags, some(1));
-        let counts = |told: Option<Told>| match told.expect("it is not closed") {
-            Told::Noted { notifications, .. } => (notifications.len(), None),
-            Told::Lost { count } => (0, count),
-            Told::Published { .. } | Told::MessagesLost { .. } => panic!("none was put"),
+        let counts = |told: Option<Announcement>| match told.expect("it is not closed") {
+            Announcement::Noted { notifications, .. } => (notifications.len(), None),
+            Announcement::Lost { count } => (0, count),
+            Announcement::Published { .. } | Announcement::MessagesLost { .. } => {
+                panic!("none was put")
+            }
         };
         assert_eq!(counts(told.next().await), (WAITING_MAX - 1, None));
         assert_eq!(counts(told.next().await), (0, Some(5)));
@@ -289,8 +294,8 @@ mod tests {
             let published = vec![Published { after: 0, message }];
             told.put_with_messages(Flags::NONE, Vec::new(), published, index, false);
         }
-        assert!(matches!(told.next().await, Some(Told::Published { index: 1, .. })));
-        assert!(matches!(told.next().await, Some(Told::MessagesLost { count: Some(2) })));
+        assert!(matches!(told.next().await, Some(Announcement::Published { index: 1, .. })));
+        assert!(matches!(told.next().await, Some(Announcement::MessagesLost { count: Some(2) })));
     }
 
     #[tokio::test]
@@ -301,6 +306,6 @@ mod tests {
         assert!(told.waiting.lock().queue.is_empty(), "nobody is told anything");
         told.put(told.flags(), some(WAITING_MAX + 1));
         told.lose();
-        assert_eq!(told.next().await, Some(Told::Lost { count: None }));
+        assert_eq!(told.next().await, Some(Announcement::Lost { count: None }));
     }
 }

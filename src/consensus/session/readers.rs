@@ -13,14 +13,14 @@ use tokio::sync::Notify;
 
 use crate::keyspace::Grown;
 
-type Waiting = BTreeMap<(u8, Bytes), BTreeMap<u64, Arc<Notify>>>;
+type ReadersByKey = BTreeMap<(u8, Bytes), BTreeMap<u64, Arc<Notify>>>;
 
 #[derive(Debug, Default)]
 struct Inner {
     /// The number given last.
     last: u64,
     /// Invariant: none is empty.
-    waiting: Waiting,
+    waiting: ReadersByKey,
 }
 
 /// All who wait on one node. Cheap to clone.

@@ -8,7 +8,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::time::Instant;
 
-use super::arbiter::Told;
+use super::arbiter::SurveyAnswer;
 use super::silence::Silence;
 use crate::ids::NodeId;
 
@@ -23,7 +23,7 @@ const HALT_TOLD_AFTER: Duration = Duration::from_secs(2);
 struct Inner {
     /// Since when a quorum is known to be dead.
     lost: Option<Instant>,
-    told: BTreeMap<NodeId, (Told, Instant)>,
+    told: BTreeMap<NodeId, (SurveyAnswer, Instant)>,
     halted: Option<Halted>,
     /// Why the cluster was last formed anew, as far as this node did it.
     origin: Option<String>,
@@ -88,16 +88,16 @@ impl MajorityLoss {
     }
 
     /// Notes what others have told.
-    pub(crate) fn note(&self, told: Vec<(NodeId, Told)>) {
+    pub(crate) fn note(&self, told: Vec<(NodeId, SurveyAnswer)>) {
         let now = Instant::now();
         self.0.lock().told.extend(told.into_iter().map(|(id, told)| (id, (told, now))));
     }
 
     /// What another node has told lately.
-    pub(crate) fn told(&self, node: NodeId) -> Told {
+    pub(crate) fn told(&self, node: NodeId) -> SurveyAnswer {
         let inner = self.0.lock();
         let fresh = inner.told.get(&node).filter(|(_, at)| at.elapsed() <= TOLD_MAX);
-        fresh.map_or(Told::Nothing, |(told, _)| *told)
+        fresh.map_or(SurveyAnswer::Nothing, |(told, _)| *told)
     }
 
     /// Notes that another node may go on with this one's word, and take in nodes that this one does not know.

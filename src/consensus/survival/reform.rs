@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::arbiter::Told;
+use super::arbiter::SurveyAnswer;
 use super::formation::{self, Candidate};
 use super::inherit;
 use super::rebase::Basis;
@@ -185,7 +185,7 @@ pub(crate) async fn recover(shared: &Arc<Survival>) -> Result<Recovered, Refusal
     }
     let others: Vec<_> = view.others.keys().copied().collect();
     for (node, told) in ask(shared, &others, &Call::Survey).await {
-        if told == Told::Led {
+        if told == SurveyAnswer::Led {
             return Err(Refusal::Led { leader: format!("as node {node} says") });
         }
     }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use tokio::time::Instant;
 
-use super::arbiter::{Other, Told, View};
+use super::arbiter::{Other, SurveyAnswer, View};
 use super::probe::Report;
 use super::shared::Survival;
 use crate::consensus::replica::wire::{Answer, Call};
@@ -95,17 +95,21 @@ impl Survival {
 }
 
 /// Asks several nodes at once.
-pub(crate) async fn ask(shared: &Survival, nodes: &[NodeId], call: &Call) -> Vec<(NodeId, Told)> {
+pub(crate) async fn ask(
+    shared: &Survival,
+    nodes: &[NodeId],
+    call: &Call,
+) -> Vec<(NodeId, SurveyAnswer)> {
     let one = async |node: &NodeId| {
         let Some(placement) = shared.observers.placement_of(*node) else {
-            return (*node, Told::Silent);
+            return (*node, SurveyAnswer::Silent);
         };
         let peer = shared.replica.links.peer(*node, &placement);
         let told = match shared.replica.links.call(&peer, call, shared.call_max()).await {
-            Ok(Answer::Surveyed { is_led: true, .. }) => Told::Led,
-            Ok(Answer::Surveyed { is_promised: true, last, .. }) => Told::Promised { last },
-            Ok(Answer::Surveyed { last, .. }) => Told::Free { last },
-            Ok(_) | Err(_) => Told::Silent,
+            Ok(Answer::Surveyed { is_led: true, .. }) => SurveyAnswer::Led,
+            Ok(Answer::Surveyed { is_promised: true, last, .. }) => SurveyAnswer::Promised { last },
+            Ok(Answer::Surveyed { last, .. }) => SurveyAnswer::Free { last },
+            Ok(_) | Err(_) => SurveyAnswer::Silent,
         };
         (*node, told)
     };

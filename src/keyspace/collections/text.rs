@@ -19,10 +19,10 @@ const LONG: usize = 1024;
 
 /// Some bytes. A clone copies a few of them at most: a snapshot shares the rest.
 #[derive(Clone)]
-pub(crate) struct Text(Kept);
+pub(crate) struct Text(Repr);
 
 #[derive(Clone)]
-enum Kept {
+enum Repr {
     Inline {
         len: u8,
         bytes: [u8; INLINE_MAX],
@@ -36,7 +36,7 @@ enum Kept {
 impl Text {
     /// The bytes for a reply. Cost: a copy if they are short.
     pub(crate) fn bytes(&self) -> Bytes {
-        if let Kept::Long(bytes) = &self.0 {
+        if let Repr::Long(bytes) = &self.0 {
             Bytes::clone(bytes)
         } else {
             Bytes::copy_from_slice(self)
@@ -45,7 +45,7 @@ impl Text {
 
     /// The bytes to be changed: long ones that nobody else holds can be written in place.
     pub(crate) fn into_bytes(self) -> Bytes {
-        if let Kept::Long(bytes) = self.0 { Arc::unwrap_or_clone(bytes) } else { self.bytes() }
+        if let Repr::Long(bytes) = self.0 { Arc::unwrap_or_clone(bytes) } else { self.bytes() }
     }
 }
 
@@ -54,18 +54,18 @@ impl From<&[u8]> for Text {
         let mut place = [0; INLINE_MAX];
         if let (Ok(len), Some(part)) = (u8::try_from(bytes.len()), place.get_mut(..bytes.len())) {
             part.copy_from_slice(bytes);
-            return Self(Kept::Inline { len, bytes: place });
+            return Self(Repr::Inline { len, bytes: place });
         }
         if bytes.len() < LONG {
-            return Self(Kept::Short(bytes.into()));
+            return Self(Repr::Short(bytes.into()));
         }
-        Self(Kept::Long(Arc::new(Bytes::copy_from_slice(bytes))))
+        Self(Repr::Long(Arc::new(Bytes::copy_from_slice(bytes))))
     }
 }
 
 impl From<Bytes> for Text {
     fn from(bytes: Bytes) -> Self {
-        if bytes.len() < LONG { bytes[..].into() } else { Self(Kept::Long(Arc::new(bytes))) }
+        if bytes.len() < LONG { bytes[..].into() } else { Self(Repr::Long(Arc::new(bytes))) }
     }
 }
 
@@ -81,16 +81,16 @@ impl Deref for Text {
 
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Kept::Inline { len, bytes } => bytes.get(..usize::from(*len)).unwrap_or_default(),
-            Kept::Short(bytes) => bytes,
-            Kept::Long(bytes) => bytes,
+            Repr::Inline { len, bytes } => bytes.get(..usize::from(*len)).unwrap_or_default(),
+            Repr::Short(bytes) => bytes,
+            Repr::Long(bytes) => bytes,
         }
     }
 }
 
 impl Default for Text {
     fn default() -> Self {
-        Self(Kept::Inline { len: 0, bytes: [0; INLINE_MAX] })
+        Self(Repr::Inline { len: 0, bytes: [0; INLINE_MAX] })
     }
 }
 

@@ -23,7 +23,7 @@ pub(crate) struct ScriptStore(Arc<Inner>);
 
 #[derive(Clone, Debug, Default)]
 struct Inner {
-    bodies: BTreeMap<ScriptName, Kept>,
+    bodies: BTreeMap<ScriptName, StoredScript>,
     evaluated: Queue,
     /// Empty below level 3, where `SCRIPT LOAD` counts as `EVAL`.
     loaded: Queue,
@@ -32,7 +32,7 @@ struct Inner {
 }
 
 #[derive(Clone, Debug)]
-struct Kept {
+struct StoredScript {
     body: Bytes,
     is_loaded: bool,
     /// Its place in its queue.
@@ -104,7 +104,7 @@ impl Inner {
         let place = queue.order.last_key_value().map_or(0, |(last, _)| last.saturating_add(1));
         queue.bytes = queue.bytes.saturating_add(body.len());
         queue.order.insert(place, name);
-        self.bodies.insert(name, Kept { body, is_loaded, place, since: self.arrived });
+        self.bodies.insert(name, StoredScript { body, is_loaded, place, since: self.arrived });
         while let Some(evicted) = self.next_evicted(name) {
             self.remove(evicted);
         }
@@ -124,7 +124,7 @@ impl Inner {
         queues.into_iter().flat_map(|queue| queue.order.values()).copied().find(|it| *it != newest)
     }
 
-    fn remove(&mut self, name: ScriptName) -> Option<Kept> {
+    fn remove(&mut self, name: ScriptName) -> Option<StoredScript> {
         let kept = self.bodies.remove(&name)?;
         let queue = self.queue(kept.is_loaded);
         queue.order.remove(&kept.place);

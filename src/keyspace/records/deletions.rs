@@ -15,7 +15,7 @@ pub(crate) const REMEMBERED: usize = 16_384;
 
 /// The latest deletions.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[serde(from = "Kept", into = "Kept")]
+#[serde(from = "StoredDeletions", into = "StoredDeletions")]
 pub(crate) struct Deletions {
     /// Hashes with their revisions, the oldest first.
     order: VecDeque<(u64, u64)>,
@@ -27,16 +27,16 @@ pub(crate) struct Deletions {
 
 /// What a snapshot keeps of them: the floor and the order; the rest follows from it.
 #[derive(Serialize, Deserialize)]
-struct Kept(u64, VecDeque<(u64, u64)>);
+struct StoredDeletions(u64, VecDeque<(u64, u64)>);
 
-impl From<Deletions> for Kept {
+impl From<Deletions> for StoredDeletions {
     fn from(deletions: Deletions) -> Self {
         Self(deletions.floor, deletions.order)
     }
 }
 
-impl From<Kept> for Deletions {
-    fn from(Kept(floor, order): Kept) -> Self {
+impl From<StoredDeletions> for Deletions {
+    fn from(StoredDeletions(floor, order): StoredDeletions) -> Self {
         let latest = order.iter().copied().collect();
         Self { order, latest, floor }
     }

@@ -9,7 +9,7 @@ use super::shards::Database;
 use super::value::{Record, Value};
 use crate::command::Reply;
 use crate::keyspace::Keyspace;
-use crate::keyspace::waits::unconfirmed::Held;
+use crate::keyspace::waits::unconfirmed::PoppedElements;
 
 /// A value with fewer elements is freed at once.
 const LARGE: usize = 64;
@@ -34,7 +34,7 @@ enum Part {
     Value(Value),
     Database(Database),
     Replies(Arc<[Reply]>),
-    Held(Held),
+    Held(PoppedElements),
 }
 
 impl Removed {
@@ -70,7 +70,7 @@ impl Removed {
     }
 
     /// The same for what was held for a client.
-    pub(in crate::keyspace) fn held(&mut self, held: Held) {
+    pub(in crate::keyspace) fn held(&mut self, held: PoppedElements) {
         self.put(held.len(), Part::Held(held));
     }
 

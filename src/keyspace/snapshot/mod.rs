@@ -41,7 +41,7 @@ use super::records::value::{Record, Set, Value};
 use super::session::Sessions;
 use super::streams::entries::Stream;
 use super::streams::group::{Consumer, Pending};
-use super::waits::unconfirmed::{AllUnconfirmed, Held, HeldMember, Unconfirmed};
+use super::waits::unconfirmed::{AllUnconfirmed, PoppedElements, PoppedMember, Unconfirmed};
 use super::waits::wait::Waits;
 use super::{Keyspace, MessageCount, Owner, Shared};
 use crate::codec;
@@ -324,7 +324,7 @@ fn unconfirmed_items<'a>(
     let Unconfirmed { order, database, ref key, .. } = *taken;
     let (wait, key) = (*wait, key.clone());
     let (begin, elements, members) = match &taken.held {
-        Held::Elements { end, elements } => {
+        PoppedElements::Elements { end, elements } => {
             let end = *end;
             (
                 Item::Unconfirmed { wait, order, database, key, end, deadline },
@@ -332,7 +332,7 @@ fn unconfirmed_items<'a>(
                 &[][..],
             )
         }
-        Held::Members(members) => (
+        PoppedElements::Members(members) => (
             Item::UnconfirmedSorted { wait, order, database, key, deadline },
             &[][..],
             &members[..],
@@ -341,7 +341,7 @@ fn unconfirmed_items<'a>(
     let members = members
         .iter()
         .cloned()
-        .map(|HeldMember { member, score, holders }| Item::HeldMember { member, score, holders });
+        .map(|PoppedMember { member, score, holders }| Item::HeldMember { member, score, holders });
     let elements = elements.iter().cloned().map(Item::Member);
     until.into_iter().chain([begin]).chain(elements).chain(members)
 }

@@ -20,7 +20,7 @@ use crate::keyspace::records::value::{Hash, List, Record, Set, Value};
 use crate::keyspace::session::{Served, Session};
 use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::streams::restore::StreamParts;
-use crate::keyspace::waits::unconfirmed::{Held, HeldMember, Unconfirmed};
+use crate::keyspace::waits::unconfirmed::{PoppedElements, PoppedMember, Unconfirmed};
 use crate::keyspace::{Keyspace, Limits};
 use crate::time::Timestamp;
 
@@ -114,7 +114,7 @@ enum Open {
         wait: WaitId,
         taken: Unconfirmed,
         elements: Vec<Bytes>,
-        members: Vec<HeldMember>,
+        members: Vec<PoppedMember>,
     },
 }
 
@@ -265,11 +265,11 @@ impl Restore {
                 }
             }
             Item::Unconfirmed { wait, order, database, key, end, deadline } => {
-                let held = Held::Elements { end, elements: Vec::new().into() };
+                let held = PoppedElements::Elements { end, elements: Vec::new().into() };
                 self.hold(wait, (order, database, key), deadline, held)?;
             }
             Item::UnconfirmedSorted { wait, order, database, key, deadline } => {
-                let held = Held::Members(Vec::new().into());
+                let held = PoppedElements::Members(Vec::new().into());
                 self.hold(wait, (order, database, key), deadline, held)?;
             }
             Item::UnixTime { offset } => self.keyspace.offset = Some(offset),
@@ -326,7 +326,7 @@ impl Restore {
         wait: WaitId,
         (order, database, key): (u64, u8, Bytes),
         deadline: Option<Timestamp>,
-        held: Held,
+        held: PoppedElements,
     ) -> Result<(), &'static str> {
         let deadline = self.deadline(deadline)?;
         let taken = Unconfirmed { order, database, key, deadline, held };
@@ -381,8 +381,10 @@ impl Restore {
             }
             Open::Unconfirmed { wait, taken, elements, members } => {
                 let held = match taken.held {
-                    Held::Elements { end, .. } => Held::Elements { end, elements: elements.into() },
-                    Held::Members(_) => Held::Members(members.into()),
+                    PoppedElements::Elements { end, .. } => {
+                        PoppedElements::Elements { end, elements: elements.into() }
+                    }
+                    PoppedElements::Members(_) => PoppedElements::Members(members.into()),
                 };
                 if held.len() == 0 {
                     return Err("holds no element for a client");
@@ -463,7 +465,7 @@ impl Open {
         match (self, item) {
             (Self::Collection { elements, .. }, item) => elements.add(item),
             (Self::Unconfirmed { taken, elements, .. }, Item::Member(element))
-                if matches!(taken.held, Held::Elements { .. }) =>
+                if matches!(taken.held, PoppedElements::Elements { .. }) =>
             {
                 elements.push(element);
                 Ok(None)
@@ -471,8 +473,8 @@ impl Open {
             (
                 Self::Unconfirmed { taken, members, .. },
                 Item::HeldMember { member, score, holders },
-            ) if matches!(taken.held, Held::Members(_)) && !score.is_nan() => {
-                members.push(HeldMember { member, score, holders });
+            ) if matches!(taken.held, PoppedElements::Members(_)) && !score.is_nan() => {
+                members.push(PoppedMember { member, score, holders });
                 Ok(None)
             }
             (Self::Part { bytes, .. }, Item::Piece(piece)) => {

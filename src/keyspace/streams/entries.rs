@@ -9,9 +9,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::entry_block::{Block, ENTRIES_MAX, Place};
+use super::entry_block::{Block, ENTRIES_MAX, EntryPosition};
 use super::group::Groups;
-use crate::command::stream::{Kept, Trim};
+use crate::command::stream::{Trim, TrimRule};
 use crate::command::{Reply, StreamId};
 use crate::keyspace::collections::chunks::Chunks;
 use crate::keyspace::cost::footprint::{BLOCK, parts};
@@ -203,10 +203,10 @@ impl Stream {
     /// About how many entries a trim removes.
     pub(crate) fn count_trimmed(&self, trim: Trim) -> usize {
         let gone = match trim.kept {
-            Kept::Newest(most) => {
+            TrimRule::Newest(most) => {
                 self.len.saturating_sub(usize::try_from(most).unwrap_or(usize::MAX))
             }
-            Kept::From(id) => self.count_about(StreamId::MIN, id, usize::MAX),
+            TrimRule::From(id) => self.count_about(StreamId::MIN, id, usize::MAX),
         };
         let limit = usize::try_from(trim.limit).ok().filter(|limit| *limit > 0);
         gone.min(limit.unwrap_or(usize::MAX))
@@ -223,11 +223,11 @@ impl Stream {
             }
             // How many of its entries are to go.
             let gone = match trim.kept {
-                Kept::Newest(most) => {
+                TrimRule::Newest(most) => {
                     left.saturating_sub(usize::try_from(most).unwrap_or(usize::MAX))
                 }
-                Kept::From(id) if block.first >= id => 0,
-                Kept::From(id) => match self.blocks.get(whole + 1) {
+                TrimRule::From(id) if block.first >= id => 0,
+                TrimRule::From(id) => match self.blocks.get(whole + 1) {
                     Some(next) if next.first <= id => entries,
                     _ => block.places().take_while(|place| place.id < id).count(),
                 },
@@ -266,7 +266,7 @@ pub(crate) struct Walk<S> {
     /// The place of the next block; none behind the last.
     next: Option<usize>,
     /// What is left of the block before, the next entry last.
-    places: Vec<Place>,
+    places: Vec<EntryPosition>,
     block: Arc<Block>,
     /// The bytes of that block.
     bytes: Bytes,

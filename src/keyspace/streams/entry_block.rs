@@ -37,7 +37,7 @@ pub(crate) struct Block {
 
 /// Where an entry stands.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Place {
+pub(crate) struct EntryPosition {
     pub(crate) id: StreamId,
     /// All of it.
     whole: Range<usize>,
@@ -127,7 +127,7 @@ impl Block {
     }
 
     /// The entry that begins at some byte.
-    fn place(&self, start: usize) -> Option<Place> {
+    fn place(&self, start: usize) -> Option<EntryPosition> {
         let mut rest = Rest { bytes: &self.bytes, at: start };
         let (millis, number, length) = (rest.number()?, rest.number()?, rest.number()?);
         let base = if millis == 0 { self.first.number } else { 0 };
@@ -136,11 +136,15 @@ impl Block {
             number: base.checked_add(number)?,
         };
         let end = rest.at.checked_add(usize::try_from(length).ok()?)?;
-        (end <= self.bytes.len()).then_some(Place { id, whole: start..end, fields: rest.at })
+        (end <= self.bytes.len()).then_some(EntryPosition {
+            id,
+            whole: start..end,
+            fields: rest.at,
+        })
     }
 
     /// All its entries.
-    pub(crate) fn places(&self) -> impl Iterator<Item = Place> {
+    pub(crate) fn places(&self) -> impl Iterator<Item = EntryPosition> {
         let mut at = self.names().map_or(usize::MAX, |names| names.end);
         std::iter::from_fn(move || {
             let place = self.place(at)?;
@@ -182,7 +186,7 @@ impl Block {
     }
 
     /// Where the words of an entry stand, fields and values in turn. None among them stands for damage.
-    fn words(&self, place: &Place) -> Option<impl Iterator<Item = Option<Range<usize>>>> {
+    fn words(&self, place: &EntryPosition) -> Option<impl Iterator<Item = Option<Range<usize>>>> {
         let end = place.whole.end;
         let mut rest = Rest { bytes: self.bytes.get(..end)?, at: place.fields };
         let count = rest.number()?;
@@ -204,7 +208,11 @@ impl Block {
     }
 
     /// An entry as it is replied: its ID, and its fields with their values. `text` gives those at some bytes.
-    pub(crate) fn show(&self, place: &Place, text: impl Fn(Range<usize>) -> Bytes) -> Reply {
+    pub(crate) fn show(
+        &self,
+        place: &EntryPosition,
+        text: impl Fn(Range<usize>) -> Bytes,
+    ) -> Reply {
         let words = self.words(place).into_iter().flatten().flatten();
         let words = words.map(|word| Reply::Bulk(text(word)));
         Reply::Array(vec![place.id.into(), Reply::Array(words.collect())])

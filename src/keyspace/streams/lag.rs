@@ -90,7 +90,7 @@ impl History {
 
 #[cfg(test)]
 mod tests {
-    use crate::keyspace::tests::runner::Script;
+    use crate::keyspace::tests::runner::Runner;
     use crate::keyspace::{Keyspace, Limits};
 
     #[test]
@@ -98,7 +98,7 @@ mod tests {
         let levels = [Keyspace::new, Keyspace::at_start_of_log].map(|make| make(Limits::default()));
         let ends = ["$entries-read, :3, $lag, :0]]", "$entries-read, :2, $lag, :1]]"];
         for (keyspace, end) in levels.into_iter().zip(ends) {
-            let mut script = Script { keyspace, ..Script::new() };
+            let mut script = Runner { keyspace, ..Runner::new() };
             let (add, read) = ("XADD s MAXLEN 1 * f v", "XREADGROUP GROUP g c STREAMS s >");
             for request in ["XGROUP CREATE s g 0 MKSTREAM", add, read, add, add, read] {
                 script.run(request);

@@ -14,7 +14,7 @@ use crate::command::{Error, Level, Reply, StreamId};
 use crate::ids::WaitId;
 use crate::keyspace::Keyspace;
 use crate::keyspace::records::access::{Reader, Writer};
-use crate::keyspace::waits::wait::Place;
+use crate::keyspace::waits::wait::WaitKey;
 use crate::time::Timestamp;
 
 impl Reader<'_> {
@@ -81,7 +81,7 @@ impl Keyspace {
     /// are told.
     pub(in crate::keyspace) fn serve_readers(
         &mut self,
-        place: &Place,
+        place: &WaitKey,
         served: &mut Vec<(WaitId, Reply)>,
     ) {
         for id in self.waits.group_readers(place) {

@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 
-use crate::command::lcs::{Common, Told};
+use crate::command::lcs::{Common, LcsOutput};
 use crate::command::{Error, Reply};
 use crate::keyspace::answer::Gathering;
 use crate::keyspace::collections::text::Text;
@@ -42,7 +42,7 @@ type Part = ([usize; 2], usize);
 /// Two strings on the way to what they have in common.
 struct Comparison {
     texts: [Bytes; 2],
-    told: Told,
+    told: LcsOutput,
     /// Which of them is the longer one, whose bytes are compared with all of the other, one after the other.
     outer: usize,
     /// How long the common text is of what was compared and each beginning of the inner string.
@@ -62,7 +62,7 @@ struct Comparison {
 }
 
 impl Comparison {
-    fn new(texts: [Bytes; 2], told: Told) -> Result<Self, Error> {
+    fn new(texts: [Bytes; 2], told: LcsOutput) -> Result<Self, Error> {
         let left = [texts[0].len(), texts[1].len()];
         if places(left[0], left[1]) > PLACES_MAX {
             return Err(Error::text(
@@ -70,7 +70,7 @@ impl Comparison {
             ));
         }
         let outer = usize::from(left[1] > left[0]);
-        let places = if told == Told::Length { 0 } else { left[0] * left[1] };
+        let places = if told == LcsOutput::Length { 0 } else { left[0] * left[1] };
         Ok(Self {
             lengths: vec![0; left[1 - outer]],
             ways: vec![0; places.div_ceil(64)],
@@ -120,7 +120,7 @@ impl Comparison {
         let inner = self.texts[1 - self.outer].len();
         for step in 0..STEP {
             let [one, two] = self.left;
-            if one == 0 || two == 0 || self.told == Told::Length {
+            if one == 0 || two == 0 || self.told == LcsOutput::Length {
                 self.parts.extend(self.open.take());
                 return step > 0;
             }
@@ -146,12 +146,12 @@ impl Comparison {
     fn reply(&mut self) -> Reply {
         let length = Reply::Integer(self.lengths.last().copied().unwrap_or(0).into());
         match self.told {
-            Told::Length => length,
-            Told::Text => {
+            LcsOutput::Length => length,
+            LcsOutput::Text => {
                 self.text.reverse();
                 Reply::Bulk(std::mem::take(&mut self.text).into())
             }
-            Told::Places { least, with_lengths } => {
+            LcsOutput::Places { least, with_lengths } => {
                 let parts = self.parts.iter().filter(|(_, length)| *length as u64 >= least);
                 let told = parts.map(|(starts, length)| {
                     let range = |start: usize| {

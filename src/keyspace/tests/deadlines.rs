@@ -1,32 +1,32 @@
 //! Tests of deadlines on two clocks, and of what a read may say about a key whose time has passed.
 //!
 //! Owns what `EX` and `EXAT` mean when Unix time is corrected, and the rule that a key which was gone stays gone. Invariant: the
-//! replicated clock moves only by [`Script::wait`], Unix time also by [`set_unix`].
+//! replicated clock moves only by [`Runner::wait`], Unix time also by [`set_unix`].
 
 use bytes::Bytes;
 
 use crate::command::{Action, Command, Entry, Operation, Reply, Request};
-use crate::keyspace::tests::runner::{Script, words};
+use crate::keyspace::tests::runner::{Runner, words};
 use crate::keyspace::{Keyspace, Seen};
 use crate::time::{Timestamp, UnixOffset};
 
 const HOUR: i64 = 3_600_000;
 
 /// Tells the state that Unix time is `millis` ahead of the clock of the script.
-pub(super) fn set_unix(script: &mut Script, millis: i64) {
+pub(super) fn set_unix(script: &mut Runner, millis: i64) {
     let action = Action::SetUnixTime { offset: UnixOffset::from_millis(millis) };
     script.keyspace.apply(1, &Entry { at: script.at, action });
 }
 
 /// A script whose state knows Unix time.
-fn script() -> Script {
-    let mut script = Script::new();
+fn script() -> Runner {
+    let mut script = Runner::new();
     set_unix(&mut script, 0);
     script
 }
 
 /// Unix time so many milliseconds from now, by the clock of the script.
-fn unix(script: &Script, millis: i64) -> u64 {
+fn unix(script: &Runner, millis: i64) -> u64 {
     script.at.as_millis().saturating_add_signed(millis)
 }
 
@@ -137,7 +137,7 @@ fn deadlines_of_both_kinds_are_compared_as_they_are_now() {
 
 #[test]
 fn a_state_that_was_never_told_of_unix_time_takes_its_clock_for_it() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     let until = unix(&script, HOUR);
     script.run(&format!("SET k v PXAT {until}"));
     set_unix(&mut script, -HOUR);

@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::command::{Command, Operation, Reply, Request};
 use crate::keyspace::Limits;
-use crate::keyspace::tests::runner::{Script, show};
+use crate::keyspace::tests::runner::{Runner, show};
 use crate::rdb::FileReader;
 
 /// Requests that write a key of every type, small and large, and those that show it.
@@ -28,12 +28,12 @@ fn values() -> Vec<(&'static str, String, &'static str)> {
     ]
 }
 
-fn dump(script: &mut Script, key: &str) -> Bytes {
+fn dump(script: &mut Runner, key: &str) -> Bytes {
     let Reply::Bulk(payload) = script.reply(&format!("DUMP {key}")) else { panic!("no payload") };
     payload
 }
 
-fn restore(script: &mut Script, key: &str, payload: Bytes, options: &str) -> String {
+fn restore(script: &mut Runner, key: &str, payload: Bytes, options: &str) -> String {
     let mut words = vec!["RESTORE".into(), Bytes::copy_from_slice(key.as_bytes()), "0".into()];
     words.push(payload);
     words.extend(options.split_whitespace().map(|word| Bytes::copy_from_slice(word.as_bytes())));
@@ -48,7 +48,7 @@ fn restore(script: &mut Script, key: &str, payload: Bytes, options: &str) -> Str
 
 #[test]
 fn each_type_goes_out_and_comes_back() {
-    let (mut from, mut to) = (Script::new(), Script::new());
+    let (mut from, mut to) = (Runner::new(), Runner::new());
     from.run("HSET timed stays v");
     for (key, write, read) in values() {
         from.run(&write);
@@ -64,7 +64,7 @@ fn each_type_goes_out_and_comes_back() {
 
 #[test]
 fn a_stream_goes_out_with_its_groups() {
-    let (mut from, mut to) = (Script::new(), Script::new());
+    let (mut from, mut to) = (Runner::new(), Runner::new());
     for number in 1..=250 {
         from.run(&format!("XADD s {number} f{} v g {number}", number % 3 / 2));
     }
@@ -87,7 +87,7 @@ fn a_stream_goes_out_with_its_groups() {
 
 #[test]
 fn what_has_expired_is_not_given_out() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.run("HSETEX h PX 10 FIELDS 1 gone v");
     script.run("HSET h stays v");
     script.at = script.at.saturating_add(std::time::Duration::from_millis(10));
@@ -98,7 +98,7 @@ fn what_has_expired_is_not_given_out() {
 
 #[test]
 fn an_rdb_file_holds_all_databases_with_their_deadlines() {
-    let mut from = Script::new();
+    let mut from = Runner::new();
     for (_, write, _) in values() {
         from.run(&write);
     }
@@ -113,7 +113,7 @@ fn an_rdb_file_holds_all_databases_with_their_deadlines() {
     from.wait(10);
     let snapshot = from.keyspace.snapshot();
     let file = snapshot.redis_file().collect::<Vec<_>>().concat();
-    let mut to = Script::new();
+    let mut to = Runner::new();
     let mut reader = FileReader::new(&file[..]).unwrap();
     while let Some(entry) = reader.next_key().unwrap() {
         to.keyspace.load(entry).unwrap();
@@ -133,7 +133,7 @@ fn an_rdb_file_holds_all_databases_with_their_deadlines() {
 
 #[test]
 fn a_value_above_the_limit_is_refused() {
-    let (mut from, mut to) = (Script::new(), Script::with(Limits { value_max: 8 }));
+    let (mut from, mut to) = (Runner::new(), Runner::with(Limits { value_max: 8 }));
     from.run("SET k 123456789");
     let payload = dump(&mut from, "k");
     let refused = restore(&mut to, "k", payload, "");
@@ -143,13 +143,13 @@ fn a_value_above_the_limit_is_refused() {
 
 #[test]
 fn pending_entries_and_consumers_of_a_file_keep_their_age() {
-    let mut from = Script::new();
+    let mut from = Runner::new();
     for request in ["XADD s 1 f v", "XGROUP CREATE s g 0", "XREADGROUP GROUP g busy STREAMS s >"] {
         from.run(request);
     }
     let file = from.keyspace.snapshot().redis_file().collect::<Vec<_>>().concat();
     // As at the start of a node, no entry has told this keyspace the time.
-    let mut to = Script::new();
+    let mut to = Runner::new();
     to.keyspace = crate::keyspace::Keyspace::new(Limits::default());
     to.keyspace.load(FileReader::new(&file[..]).unwrap().next_key().unwrap().unwrap()).unwrap();
     from.wait(250);
@@ -163,7 +163,7 @@ fn pending_entries_and_consumers_of_a_file_keep_their_age() {
 fn a_payload_of_a_later_version_is_refused_with_that_version() {
     let mut payload = b"\x00\x01v".to_vec();
     crate::rdb::seal_payload(&mut payload, 15);
-    let refused = restore(&mut Script::new(), "k", payload.into(), "");
+    let refused = restore(&mut Runner::new(), "k", payload.into(), "");
     let start = "-ERR DUMP payload version or checksum are wrong: RDB version 15 is not supported";
     assert!(refused.starts_with(start), "{refused}");
 }

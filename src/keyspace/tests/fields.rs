@@ -9,7 +9,7 @@ use crate::codec;
 use crate::command::Reply;
 use crate::command::entry::Binding;
 use crate::keyspace::snapshot::Item;
-use crate::keyspace::tests::runner::{Script, show};
+use crate::keyspace::tests::runner::{Runner, show};
 use crate::keyspace::{Taken, TakenWhat};
 use crate::time::Timestamp;
 
@@ -17,7 +17,7 @@ const HOUR: i64 = 3_600_000;
 
 #[test]
 fn a_clock_that_is_set_moves_absolute_deadlines_of_fields_and_no_others() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     set_unix(&mut script, 0);
     let until = script.at.as_millis() + 10 * HOUR.unsigned_abs();
     script.run("HSETEX h EX 36000 FIELDS 1 after v");
@@ -37,7 +37,7 @@ fn a_clock_that_is_set_moves_absolute_deadlines_of_fields_and_no_others() {
 
 #[test]
 fn due_fields_are_hidden_at_once_and_removed_piece_by_piece() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.keyspace.set_flags("KEA".parse().unwrap());
     let pairs: Vec<_> = (0..2_500).map(|number| format!("f{number} v")).collect();
     script.run(&format!("HSETEX h PX 10 FIELDS 2500 {}", pairs.join(" ")));
@@ -63,7 +63,7 @@ fn due_fields_are_hidden_at_once_and_removed_piece_by_piece() {
 
 #[test]
 fn a_field_that_is_due_is_new_for_whoever_writes_it() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     let pairs: Vec<_> = (0..1_100).map(|number| format!("f{number:04} 5")).collect();
     script.run(&format!("HSETEX h PX 10 FIELDS 1100 {}", pairs.join(" ")));
     script.run("HSET h stays v");
@@ -75,7 +75,7 @@ fn a_field_that_is_due_is_new_for_whoever_writes_it() {
 
 #[test]
 fn a_read_that_hides_a_field_says_that_the_log_does_not() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.run("HSET h f v g w");
     script.run("HPEXPIRE h 100 FIELDS 1 f");
     script.run("HSETEX gone PX 100 FIELDS 1 f v");

@@ -15,7 +15,7 @@ use crate::keyspace::cost::footprint::{
     STAKE,
 };
 use crate::keyspace::records::value::{Set, Value};
-use crate::keyspace::tests::runner::Script;
+use crate::keyspace::tests::runner::Runner;
 use crate::keyspace::{Keyspace, Limits};
 use crate::time::Timestamp;
 
@@ -68,8 +68,8 @@ fn agreement(state_max: u64) -> Entry {
     Entry { at: Timestamp::ZERO, action: Action::Agree(Box::new(agreement)) }
 }
 
-fn limited() -> Script {
-    let mut script = Script::new();
+fn limited() -> Runner {
+    let mut script = Runner::new();
     script.keyspace.apply(1, &agreement(LIMIT));
     script
 }
@@ -79,7 +79,7 @@ fn is_refused(reply: &str) -> bool {
 }
 
 /// Repeats a request, with a new number for `#`, until it is refused. Gives how often it succeeded.
-fn fill(script: &mut Script, request: &str) -> usize {
+fn fill(script: &mut Runner, request: &str) -> usize {
     let mut replies =
         (0..10_000).map(|number| script.run(&request.replace('#', &number.to_string())));
     let count = replies.position(|reply| reply.starts_with('-')).expect(request);
@@ -88,8 +88,8 @@ fn fill(script: &mut Script, request: &str) -> usize {
 }
 
 #[track_caller]
-fn refuse(script: &mut Script, request: &str) {
-    let keys = |script: &Script| {
+fn refuse(script: &mut Runner, request: &str) {
+    let keys = |script: &Runner| {
         let records = script.keyspace.databases.iter().flat_map(|home| home.iter());
         records.map(|(key, record)| (key.clone(), record.clone())).collect::<Vec<_>>()
     };
@@ -230,7 +230,7 @@ fn consumers_empty_a_full_stream_but_cannot_grow_it_without_end() {
 
 #[test]
 fn there_is_no_limit_below_level_3() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.keyspace = Keyspace::at_start_of_log(Limits::default());
     assert_eq!(script.run("SETRANGE k 1000000 x"), ":1000001");
     assert_eq!(script.keyspace.usage().limit, None);
@@ -238,7 +238,7 @@ fn there_is_no_limit_below_level_3() {
 
 #[test]
 fn the_count_follows_collections_of_many_chunks_and_blocks() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     for number in 0..1500 {
         for request in ["RPUSH l e#", "SADD s #", "XADD x 1-# f v#", "HSET roomcaches f# v#"] {
             script.run(&request.replace('#', &number.to_string()));

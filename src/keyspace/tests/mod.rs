@@ -21,7 +21,7 @@ mod sorted;
 mod streams;
 mod transactions;
 
-use self::runner::Script;
+use self::runner::Runner;
 use super::Limits;
 
 const WRONG_TYPE: &str = "-WRONGTYPE Operation against a key holding the wrong kind of value";
@@ -30,7 +30,7 @@ const NOT_INTEGER: &str = "-ERR value is not an integer or out of range";
 
 #[test]
 fn set_takes_its_options() {
-    Script::new().expect(&[
+    Runner::new().expect(&[
         ("SET k v", "+OK"),
         ("GET k", "$v"),
         ("SET k", "-ERR wrong number of arguments for 'set' command"),
@@ -76,7 +76,7 @@ fn set_takes_its_options() {
 
 #[test]
 fn strings_are_read_cut_and_lengthened() {
-    Script::new().expect(&[
+    Runner::new().expect(&[
         ("GETEX k", "nil"),
         ("SET k v", "+OK"),
         ("GETEX k EX 100", "$v"),
@@ -123,7 +123,7 @@ fn strings_are_read_cut_and_lengthened() {
 
 #[test]
 fn several_strings_are_set_in_one_step() {
-    Script::new().expect(&[
+    Runner::new().expect(&[
         ("MSET a 1 b 2", "+OK"),
         ("MSET a 1 b", "-ERR wrong number of arguments for 'mset' command"),
         ("HSET h f v", ":1"),
@@ -141,7 +141,7 @@ fn several_strings_are_set_in_one_step() {
 
 #[test]
 fn a_value_is_never_longer_than_the_limit() {
-    let mut script = Script::with(Limits { value_max: 8 });
+    let mut script = Runner::with(Limits { value_max: 8 });
     let too_long = |size: u64| {
         let text = "string exceeds maximum allowed size (proto-max-bulk-len)";
         format!("-ERR {text}: {size} bytes, limit 8; raise cluster.value_max to allow it")
@@ -163,7 +163,7 @@ fn a_value_is_never_longer_than_the_limit() {
 
 #[test]
 fn counters_count_in_64_bits() {
-    Script::new().expect(&[
+    Runner::new().expect(&[
         ("INCR n", ":1"),
         ("INCRBY n 10", ":11"),
         ("DECR n", ":10"),
@@ -197,7 +197,7 @@ fn counters_count_in_64_bits() {
 
 #[test]
 fn keys_are_deleted_renamed_copied_and_moved() {
-    Script::new().expect(&[
+    Runner::new().expect(&[
         ("MSET a 1 b 2", "+OK"),
         ("DEL a b c", ":2"),
         ("DEL", "-ERR wrong number of arguments for 'del' command"),
@@ -237,7 +237,7 @@ fn keys_are_deleted_renamed_copied_and_moved() {
 
 #[test]
 fn a_copied_collection_is_written_apart_from_its_source() {
-    Script::new().expect(&[
+    Runner::new().expect(&[
         ("HSET h f 1", ":1"),
         ("COPY h copy", ":1"),
         ("HSET copy f 2", ":0"),
@@ -248,7 +248,7 @@ fn a_copied_collection_is_written_apart_from_its_source() {
 
 #[test]
 fn databases_are_apart_and_can_be_swapped_and_flushed() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.expect(&[("SET k zero EX 100", "+OK"), ("SET only0 x", "+OK")]);
     script.database = 1;
     script.expect(&[
@@ -276,7 +276,7 @@ fn databases_are_apart_and_can_be_swapped_and_flushed() {
 #[test]
 fn deadlines_are_set_under_conditions() {
     const BOTH: &str = "-ERR NX and XX, GT or LT options at the same time are not compatible";
-    Script::new().expect(&[
+    Runner::new().expect(&[
         ("EXPIRE none 10", ":0"),
         ("TTL none", ":-2"),
         ("SET k v", "+OK"),
@@ -319,7 +319,7 @@ fn deadlines_are_set_under_conditions() {
 
 #[test]
 fn a_key_is_hidden_when_its_time_has_passed_and_removed_by_the_replicated_clock() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.expect(&[("SET k v PX 1500", "+OK"), ("TTL k", ":2"), ("SET l v PX 400", "+OK")]);
     script.at = script.at.saturating_add(std::time::Duration::from_millis(1_600));
     script.expect(&[("GET k", "nil"), ("PTTL k", ":-2"), ("DBSIZE", ":0")]);
@@ -331,7 +331,7 @@ fn a_key_is_hidden_when_its_time_has_passed_and_removed_by_the_replicated_clock(
 
 #[test]
 fn due_keys_are_hidden_at_once_and_removed_piece_by_piece() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     for key in 0..2_500 {
         script.run(&format!("SET {key} v PX 10"));
     }
@@ -353,7 +353,7 @@ fn due_keys_are_hidden_at_once_and_removed_piece_by_piece() {
 
 #[test]
 fn keys_are_listed_and_scanned() {
-    Script::new().expect(&[
+    Runner::new().expect(&[
         ("RANDOMKEY", "nil"),
         ("SCAN 0", "*[$0, *[]]"),
         ("SET k v", "+OK"),
@@ -376,7 +376,7 @@ fn keys_are_listed_and_scanned() {
 #[test]
 fn what_is_behind_a_key_can_be_asked() {
     let long = "x".repeat(45);
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.run(&format!("SET long {long}"));
     script.expect(&[
         ("SET n 12", "+OK"),

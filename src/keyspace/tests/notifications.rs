@@ -12,7 +12,7 @@ use super::snapshot::{chunks, restore};
 use crate::command::{Action, Command, DatabaseCommand, Entry, Reply, Request};
 use crate::keyspace::expiry::deadline::Deadline;
 use crate::keyspace::records::value::Value;
-use crate::keyspace::tests::runner::Script;
+use crate::keyspace::tests::runner::Runner;
 use crate::keyspace::{Event, Flags, Keyspace, Limits, Notification, What};
 use crate::time::Timestamp;
 
@@ -131,7 +131,7 @@ proptest! {
     }
 }
 
-impl Script {
+impl Runner {
     /// Does what a request asks and gives the events that it told.
     fn told(&mut self, request: &str) -> String {
         self.run(request);
@@ -147,7 +147,7 @@ impl Script {
 
 #[test]
 fn keys_that_wait_to_be_removed_expire_when_they_are_replaced() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.keyspace.set_flags("KEAn".parse().unwrap());
     for key in 0..1002 {
         script.run(&format!("SET {key} v PX {}", key + 1));
@@ -162,7 +162,7 @@ fn keys_that_wait_to_be_removed_expire_when_they_are_replaced() {
 
 #[test]
 fn a_hash_that_ends_with_its_last_field_ends_once() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.keyspace.set_flags("KEA".parse().unwrap());
     script.run("HSETEX last PX 9 FIELDS 1 f v");
     script.run("HSETEX both PX 9 FIELDS 1 f v");

@@ -16,7 +16,7 @@ use crate::ids::{NodeId, Placement, SessionId};
 use crate::keyspace::bound::stakes::{Spot, Stake};
 use crate::keyspace::expiry::deadline::Clocks;
 use crate::keyspace::records::value::{Record, Value};
-use crate::keyspace::tests::runner::{Script, words};
+use crate::keyspace::tests::runner::{Runner, words};
 use crate::keyspace::{Keyspace, Limits, Owner, Restore};
 use crate::time::{Timestamp, UnixOffset};
 
@@ -197,7 +197,7 @@ proptest! {
         stays in prop::collection::btree_set(0..500_u16, 1..60),
         meanwhile in prop::collection::vec((0..3_u8, 0..500_u16), 0..400),
     ) {
-        let mut script = Script::new();
+        let mut script = Runner::new();
         for key in 0..500 {
             if key % 2 == 0 || stays.contains(&key) {
                 script.run(&format!("SET {key} v"));

@@ -1,7 +1,7 @@
 //! Runs requests against a bare keyspace and shows the replies as text, for the tests of this room.
 //!
 //! Owns how a test writes a request (`SET k "a b" EX 10`) and reads a reply (`+OK`, `:1`, `$v`, `nil`, `*[…]`, `-ERR …`).
-//! Does not know RESP. Invariant: time moves only by [`Script::wait`].
+//! Does not know RESP. Invariant: time moves only by [`Runner::wait`].
 
 use std::time::Duration;
 
@@ -13,13 +13,13 @@ use crate::time::Timestamp;
 
 /// A keyspace with a client and a clock.
 #[derive(Debug)]
-pub(crate) struct Script {
+pub(crate) struct Runner {
     pub(crate) keyspace: Keyspace,
     pub(crate) at: Timestamp,
     pub(crate) database: u8,
 }
 
-impl Script {
+impl Runner {
     pub(crate) fn new() -> Self {
         Self::with(Limits::default())
     }

@@ -13,7 +13,7 @@ use crate::command::{Action, Command, Entry, ListCommand, Operation, Request};
 use crate::ids::{NodeId, Placement, SessionId, WaitId};
 use crate::keyspace::bound::stakes::Stake;
 use crate::keyspace::snapshot::{CHUNK_MAX, Item, Kind};
-use crate::keyspace::tests::runner::{Script, words};
+use crate::keyspace::tests::runner::{Runner, words};
 use crate::keyspace::{Error, Keyspace, Limits, Owner, Restore};
 use crate::time::{Timestamp, UnixOffset};
 
@@ -29,8 +29,8 @@ pub(super) fn restore(chunks: &[Bytes]) -> Result<Keyspace, Error> {
     restore.finish()
 }
 
-fn filled() -> Script {
-    let mut script = Script::new();
+fn filled() -> Runner {
+    let mut script = Runner::new();
     for request in ["SET s v EX 100", "INCR n", "HSET h f v g w", "SET gone x", "DEL gone"] {
         script.run(request);
     }
@@ -73,7 +73,7 @@ fn writes_after_a_snapshot_do_not_show_in_it() {
 
 #[test]
 fn a_large_collection_is_split_over_chunks() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     for field in 0..60 {
         script.run(&format!("HSET h f{field} {}", "v".repeat(50_000)));
     }

@@ -11,13 +11,13 @@ use super::bound::Log;
 use super::snapshot::{chunks, restore};
 use crate::codec;
 use crate::command::entry::Binding;
-use crate::command::stream::{Kept, Trim};
+use crate::command::stream::{Trim, TrimRule};
 use crate::command::{Action, Command, Operation, Reply, Request, StreamId};
 use crate::ids::SessionId;
 use crate::keyspace::Outcome;
 use crate::keyspace::snapshot::{Item, Kind};
 use crate::keyspace::streams::entries::{Stream, Walk};
-use crate::keyspace::tests::runner::{Script, show, words};
+use crate::keyspace::tests::runner::{Runner, show, words};
 use crate::time::UnixOffset;
 
 #[derive(Clone, Debug)]
@@ -25,14 +25,14 @@ enum Step {
     /// Entries whose fields are like those before them, or not.
     Add(u16, bool),
     Remove(prop::sample::Index, u16),
-    Trim(Kept),
+    Trim(TrimRule),
     Share,
 }
 
 fn steps() -> impl Strategy<Value = Vec<Step>> {
     let trim = prop_oneof![
-        (0..600_u64).prop_map(Kept::Newest),
-        (0..2000_u64).prop_map(|millis| Kept::From(id(millis))),
+        (0..600_u64).prop_map(TrimRule::Newest),
+        (0..2000_u64).prop_map(|millis| TrimRule::From(id(millis))),
     ];
     let step = prop_oneof![
         5 => (0..300_u16, any::<bool>()).prop_map(|(count, is_same)| Step::Add(count, is_same)),
@@ -99,8 +99,8 @@ proptest! {
                 Step::Trim(kept) => {
                     let trim = Trim { kept, is_rough: false, limit: 0 };
                     let gone = match kept {
-                        Kept::Newest(most) => model.len().saturating_sub(usize::try_from(most).unwrap()),
-                        Kept::From(first) => model.partition_point(|(id, _)| *id < first),
+                        TrimRule::Newest(most) => model.len().saturating_sub(usize::try_from(most).unwrap()),
+                        TrimRule::From(first) => model.partition_point(|(id, _)| *id < first),
                     };
                     model.drain(..gone);
                     assert_eq!(Arc::make_mut(&mut stream).trim(trim).0, gone);
@@ -130,7 +130,7 @@ const READ: &str = "XREADGROUP GROUP g c STREAMS s >";
 
 #[test]
 fn a_restored_stream_is_the_same() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     for number in 1..=250 {
         script.run(&format!("XADD s {number} f {number}"));
     }
@@ -151,7 +151,7 @@ fn a_restored_stream_is_the_same() {
     let mut restored = restore(&taken).unwrap();
     assert_eq!(chunks(&restored), taken);
     assert_eq!(restored.snapshot().digest(), script.keyspace.snapshot().digest());
-    let mut other = Script::new();
+    let mut other = Runner::new();
     std::mem::swap(&mut other.keyspace, &mut restored);
     for request in [
         "XTRIM s MAXLEN ~ 100",
@@ -251,7 +251,7 @@ fn what_is_pending_for_a_client_that_has_gone_is_claimed_at_once() {
 /// The items of a small stream. These bytes never change.
 #[test]
 fn the_golden_stream_holds() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     for request in [
         "XADD s 300-1 f a g b",
         "XADD s 300-5 f c g d",

@@ -4,13 +4,13 @@
 
 use crate::command::{Action, Command, Entry, Operation, Request};
 use crate::ids::{NodeId, Placement, SessionId};
-use crate::keyspace::tests::runner::{Script, words};
+use crate::keyspace::tests::runner::{Runner, words};
 use crate::keyspace::{Event, Keyspace, Limits};
 use crate::time::Timestamp;
 
 #[test]
 fn a_transaction_keeps_errors_inside_its_array() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     let replies = script.exec(Vec::new(), &["SET s v", "INCR s", "SET t 1", "GET t"]);
     assert_eq!(replies, "*[+OK, -ERR value is not an integer or out of range, +OK, $1]");
     assert_eq!(script.exec(Vec::new(), &[]), "*[]");
@@ -43,7 +43,7 @@ fn a_watched_key_that_changed_aborts() {
         ("SET other 1", "SWAPDB 0 5", false),
         ("SET k 1", "SWAPDB 4 5", false),
     ] {
-        let mut script = Script::new();
+        let mut script = Runner::new();
         script.run(before);
         let watched = script.watch(&["k"]);
         script.run(between);
@@ -57,7 +57,7 @@ fn a_watched_key_that_changed_aborts() {
 
 #[test]
 fn a_key_that_came_and_went_aborts() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     let watched = script.watch(&["k"]);
     script.expect(&[("SET k 1", "+OK"), ("DEL k", ":1")]);
     assert_eq!(script.exec(watched, &[]), "nil-array");
@@ -65,7 +65,7 @@ fn a_key_that_came_and_went_aborts() {
 
 #[test]
 fn a_key_that_expired_after_the_watch_aborts() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.run("SET k 1 PX 40");
     let watched = script.watch(&["k"]);
     script.wait(41);
@@ -76,7 +76,7 @@ fn a_key_that_expired_after_the_watch_aborts() {
 
 #[test]
 fn a_key_swapped_in_from_another_database_counts_as_changed() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     script.database = 5;
     script.run("SET k five");
     script.database = 0;
@@ -91,7 +91,7 @@ fn a_key_swapped_in_from_another_database_counts_as_changed() {
 
 #[test]
 fn a_flush_of_more_keys_than_are_remembered_aborts_every_watch_of_a_missing_key() {
-    let mut script = Script::new();
+    let mut script = Runner::new();
     for key in 0..=crate::keyspace::records::deletions::REMEMBERED {
         script.run(&format!("SET {key} v"));
     }

@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::unconfirmed::{Held, HeldMember, Unconfirmed};
-use super::wait::{Place, Wait};
+use super::unconfirmed::{PoppedElements, PoppedMember, Unconfirmed};
+use super::wait::{Wait, WaitKey};
 use crate::command::blocking::BlockingCommand;
 use crate::command::{Error, Reply};
 use crate::ids::WaitId;
@@ -105,9 +105,11 @@ impl Writer<'_> {
         let taken = reply.as_ref().and_then(taken_from).and_then(|(key, taken)| {
             let held = match command {
                 BlockingCommand::Pop { end, .. } | BlockingCommand::PopFirst { end, .. } => {
-                    Held::Elements { end: *end, elements: elements(taken) }
+                    PoppedElements::Elements { end: *end, elements: elements(taken) }
                 }
-                BlockingCommand::PopSorted { .. } => Held::Members(members(taken, holders)),
+                BlockingCommand::PopSorted { .. } => {
+                    PoppedElements::Members(members(taken, holders))
+                }
                 BlockingCommand::Move { .. } | BlockingCommand::ReadGroup { .. } => return None,
             };
             Some((key, held))
@@ -189,14 +191,14 @@ fn elements(taken: &[Reply]) -> Arc<[Bytes]> {
     taken.iter().filter_map(element).collect()
 }
 
-fn members(taken: &[Reply], holders: Vec<BTreeSet<Owner>>) -> Arc<[HeldMember]> {
+fn members(taken: &[Reply], holders: Vec<BTreeSet<Owner>>) -> Arc<[PoppedMember]> {
     // Without a count, the only member and its score stand by themselves.
     let only = matches!(taken, [Reply::Bulk(_), ..]).then_some(taken);
     let pairs = only.into_iter().chain(taken.iter().filter_map(items));
     let holders = holders.into_iter().chain(std::iter::repeat_with(BTreeSet::new));
     let member = |(pair, holders): (&[Reply], _)| match pair {
         [Reply::Bulk(member), Reply::Double(score)] => {
-            Some(HeldMember { member: member.clone(), score: *score, holders })
+            Some(PoppedMember { member: member.clone(), score: *score, holders })
         }
         _ => None,
     };
@@ -210,7 +212,7 @@ fn items(reply: &Reply) -> Option<&[Reply]> {
 
 impl Keyspace {
     /// Tells whether a key holds a sorted set.
-    fn is_sorted(&self, (database, key): &Place) -> bool {
+    fn is_sorted(&self, (database, key): &WaitKey) -> bool {
         self.live(*database, key).is_some_and(|record| matches!(record.value, Value::Sorted(_)))
     }
 

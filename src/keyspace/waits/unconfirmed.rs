@@ -29,28 +29,28 @@ pub(crate) struct Unconfirmed {
     pub(crate) key: Bytes,
     /// When the key was due.
     pub(crate) deadline: Option<Deadline>,
-    pub(crate) held: Held,
+    pub(crate) held: PoppedElements,
 }
 
 /// What is held, in the order in which it was taken; at least one element, unless all have gone with their owners.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Held {
+pub(crate) enum PoppedElements {
     /// Elements of a list, from one of its ends.
     Elements { end: End, elements: Arc<[Bytes]> },
     /// Members of a sorted set.
-    Members(Arc<[HeldMember]>),
+    Members(Arc<[PoppedMember]>),
 }
 
 /// A member of a sorted set that was taken.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct HeldMember {
+pub(crate) struct PoppedMember {
     pub(crate) member: Bytes,
     pub(crate) score: f64,
     /// To whom it was bound. When the last of them ends, it does not go back. None if it was bound to nobody.
     pub(crate) holders: BTreeSet<Owner>,
 }
 
-impl Held {
+impl PoppedElements {
     pub(crate) fn len(&self) -> usize {
         match self {
             Self::Elements { elements, .. } => elements.len(),
@@ -99,7 +99,7 @@ impl Keyspace {
     /// Lets go of members that were bound to nobody but owners who have ended now: they would have left their sorted set too.
     pub(in crate::keyspace) fn release_held(&mut self, is_gone: impl Fn(&Owner) -> bool) {
         for taken in self.unconfirmed.values_mut() {
-            if let Held::Members(members) = &mut taken.held
+            if let PoppedElements::Members(members) = &mut taken.held
                 && members.iter().flat_map(|member| &member.holders).any(&is_gone)
             {
                 let left = members.iter().cloned().filter_map(|mut member| {
@@ -165,11 +165,11 @@ impl Writer<'_> {
         }
         let is_there = self.reader().record(key).is_some();
         let count = match held {
-            Held::Elements { end, elements } => {
+            PoppedElements::Elements { end, elements } => {
                 let elements: Vec<_> = elements.iter().rev().cloned().collect();
                 self.list_push(key, &elements, *end, Missing::Create).map(|_| elements.len())
             }
-            Held::Members(members) => self.put_members_back(key, members),
+            PoppedElements::Members(members) => self.put_members_back(key, members),
         };
         let Ok(count) = count else { return 0 };
         if !is_there && deadline.is_some() {
@@ -179,13 +179,15 @@ impl Writer<'_> {
     }
 
     /// Adds the members that are not there, with their scores and owners; tells how many.
-    fn put_members_back(&mut self, key: &Bytes, members: &[HeldMember]) -> Result<usize, Error> {
+    fn put_members_back(&mut self, key: &Bytes, members: &[PoppedMember]) -> Result<usize, Error> {
         let there = self.reader().collection::<SortedSet>(key)?;
-        let is_gone = |one: &&HeldMember| there.is_none_or(|set| set.score(&one.member).is_none());
+        let is_gone =
+            |one: &&PoppedMember| there.is_none_or(|set| set.score(&one.member).is_none());
         let gone: Vec<_> = members.iter().filter(is_gone).collect();
         let scored: Vec<_> = gone.iter().map(|one| (one.score, one.member.clone())).collect();
         self.sorted_add(key, &scored, Condition::default())?;
-        for HeldMember { member, holders, .. } in gone.iter().filter(|one| !one.holders.is_empty())
+        for PoppedMember { member, holders, .. } in
+            gone.iter().filter(|one| !one.holders.is_empty())
         {
             let spot = self.spot(key, Some(member));
             self.keyspace.bound.put(spot, Stake::Held(holders.clone()));

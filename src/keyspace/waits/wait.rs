@@ -15,7 +15,7 @@ use crate::command::stream_group::GroupRead;
 use crate::ids::{SessionId, WaitId};
 
 /// A key of one database.
-pub(crate) type Place = (u8, Bytes);
+pub(crate) type WaitKey = (u8, Bytes);
 
 /// One waiting client.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -35,13 +35,13 @@ pub(crate) struct Waits {
     last: u64,
     waits: BTreeMap<WaitId, Wait>,
     /// Who waits for a list, by number, so that the first comer is first. Invariant: none is empty.
-    queues: BTreeMap<Place, BTreeMap<u64, WaitId>>,
+    queues: BTreeMap<WaitKey, BTreeMap<u64, WaitId>>,
     /// How many of them wait as consumers of streams.
     consumers: usize,
     /// Lists that came to be within the current request, in order; empty between requests.
-    ready: VecDeque<Place>,
+    ready: VecDeque<WaitKey>,
     /// The same, to be found.
-    is_ready: BTreeSet<Place>,
+    is_ready: BTreeSet<WaitKey>,
 }
 
 /// What of it stands in a snapshot; the rest follows from it.
@@ -156,14 +156,14 @@ impl Waits {
     }
 
     /// The next list worth a look.
-    pub(crate) fn next_ready(&mut self) -> Option<Place> {
+    pub(crate) fn next_ready(&mut self) -> Option<WaitKey> {
         let place = self.ready.pop_front()?;
         self.is_ready.remove(&place);
         Some(place)
     }
 
     /// Who waits first for a list behind a key, or for a sorted set.
-    pub(crate) fn first(&self, place: &Place, is_sorted: bool) -> Option<(WaitId, &Wait)> {
+    pub(crate) fn first(&self, place: &WaitKey, is_sorted: bool) -> Option<(WaitId, &Wait)> {
         let all = self.queues.get(place)?.values();
         let mut waits = all.filter_map(|id| Some((*id, self.waits.get(id)?)));
         waits.find(|(_, wait)| {
@@ -172,7 +172,7 @@ impl Waits {
     }
 
     /// Who waits as a consumer for a stream behind a key, in the order in which they came.
-    pub(crate) fn group_readers(&self, place: &Place) -> Vec<WaitId> {
+    pub(crate) fn group_readers(&self, place: &WaitKey) -> Vec<WaitId> {
         let all = self.queues.get(place).into_iter().flat_map(BTreeMap::values);
         all.copied().filter(|id| self.group_read(*id).is_some()).collect()
     }

@@ -30,7 +30,7 @@ const TURN_MAX: Duration = Duration::from_secs(15);
 
 /// How a node comes into its first cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::node) enum Way {
+pub(in crate::node) enum BootstrapMode {
     /// It founds one at once: nobody can know its address.
     Alone,
     /// It founds one unless it finds one.
@@ -45,7 +45,7 @@ fn can_be_called(config: &Config) -> bool {
     config.can_be_joined() && (config.node.listen.port() != 0 || config.node.advertise.is_some())
 }
 
-impl Way {
+impl BootstrapMode {
     pub(in crate::node) fn of(config: &Config) -> Self {
         let cluster = &config.cluster;
         let (nodes, voters) = (cluster.bootstrap_expect.into(), cluster.voters_target.into());
@@ -110,7 +110,7 @@ pub(super) fn has_seed(known: &Known) -> bool {
 /// What a node remembers while it seeks.
 struct Seeker<'a> {
     node: &'a Node,
-    way: Way,
+    way: BootstrapMode,
     /// When it may found at the earliest.
     from: Instant,
     /// Since when nothing but a better founder has kept it from founding.
@@ -128,11 +128,14 @@ impl Seeker<'_> {
         let others = candidates(node, &view);
         let may_found = self.may_found(&others);
         let expect = match self.way {
-            Way::Counted(expect) if may_found => Some(expect),
-            Way::Counted(_) | Way::Alone | Way::Any | Way::Join => None,
+            BootstrapMode::Counted(expect) if may_found => Some(expect),
+            BootstrapMode::Counted(_)
+            | BootstrapMode::Alone
+            | BootstrapMode::Any
+            | BootstrapMode::Join => None,
         };
         consensus.step_towards_cluster(&others, expect).await;
-        if may_found && self.way == Way::Any && self.is_first(&view, &others) {
+        if may_found && self.way == BootstrapMode::Any && self.is_first(&view, &others) {
             let stored = async {
                 let Some(machine) = &node.0.fleet.machine else { return Ok(None) };
                 let stored = machine.load().await?;
@@ -159,7 +162,7 @@ impl Seeker<'_> {
         let config = &node.0.config;
         let is_able = now >= self.from && {
             let known = node.0.fleet.contacts.lock();
-            let needs_seed = self.way == Way::Any && !config.node.seeds.is_empty();
+            let needs_seed = self.way == BootstrapMode::Any && !config.node.seeds.is_empty();
             are_settled(&known, others, config.cluster.bootstrap_expect == 0)
                 && (!needs_seed || has_seed(&known))
         };
@@ -195,14 +198,14 @@ impl Seeker<'_> {
         let may_found = can_be_called(config) && config.node.vote && !config.cluster.join_only;
         if may_found && node.0.consensus.is_between_clusters() {
             // Should the cluster die that it goes to, the state that it has is newer than any in a file.
-            self.way = Way::Any;
+            self.way = BootstrapMode::Any;
             node.0.membership.put(FOUNDS, &(self.applied | 1 << 63).to_string()).await;
         }
     }
 }
 
 /// Joins or founds a cluster, and goes to another one when that is due. Runs until the node leaves.
-pub(in crate::node) async fn seek_cluster(node: &Node, way: Way) {
+pub(in crate::node) async fn seek_cluster(node: &Node, way: BootstrapMode) {
     let mut steps = beat::every(STEP);
     let from = Instant::now() + CALLERS_WAIT;
     let mut seeker = Seeker {

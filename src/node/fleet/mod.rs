@@ -19,7 +19,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 pub(super) use self::facts::{first_facts, is_in_memory};
-pub(super) use self::founding::{Way, seek_cluster};
+pub(super) use self::founding::{BootstrapMode, seek_cluster};
 use self::problems::Problems;
 use self::seeds::Contacts;
 use super::{Node, StartError};

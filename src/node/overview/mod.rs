@@ -46,7 +46,7 @@ const MOVES: &[u8] = b"moves";
 
 /// What came back from one node.
 #[derive(Debug, Serialize)]
-pub struct Told {
+pub struct NodeAnswer {
     /// The node, as text.
     pub id: String,
     /// How many microseconds it took to answer.
@@ -56,6 +56,9 @@ pub struct Told {
     /// Why there is none.
     pub error: Option<String>,
 }
+
+/// The earlier name of [`NodeAnswer`].
+pub use self::NodeAnswer as Told;
 
 fn channel(node: NodeId) -> String {
     format!("quorate:node:{node}")
@@ -80,7 +83,7 @@ impl Node {
                 Ok(report) => (Some(report), None),
                 Err(error) => (None, Some(error)),
             };
-            Told { id: id.to_string(), micros, report, error }
+            NodeAnswer { id: id.to_string(), micros, report, error }
         };
         self.ask_all(REPORT).await.into_iter().map(told).collect()
     }

@@ -26,9 +26,9 @@ struct Entry {
     row: Option<Row>,
 }
 
-type Place = (usize, usize);
+type BufferId = (usize, usize);
 
-fn place(bytes: &Bytes) -> Place {
+fn place(bytes: &Bytes) -> BufferId {
     (bytes.as_ptr().addr(), bytes.len())
 }
 
@@ -95,7 +95,7 @@ impl Cache {
 }
 
 /// Where each piece of memory stood; the entries keep them apart.
-fn places(entries: &[Option<Entry>]) -> BTreeMap<Place, usize> {
+fn places(entries: &[Option<Entry>]) -> BTreeMap<BufferId, usize> {
     let there = entries.iter().enumerate();
     there.filter_map(|(at, entry)| Some((place(&entry.as_ref()?.value), at))).collect()
 }

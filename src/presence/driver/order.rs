@@ -24,19 +24,19 @@ struct State {
 
 /// A write under way; dropped, it is over.
 #[derive(Debug)]
-pub(super) struct Turn<'a> {
+pub(super) struct WriteGuard<'a> {
     order: &'a Order,
     number: u64,
 }
 
 impl Order {
     /// Begins a write of a room.
-    pub(super) fn begin(&self, room_id: &str) -> Turn<'_> {
+    pub(super) fn begin(&self, room_id: &str) -> WriteGuard<'_> {
         let mut state = self.state.lock();
         state.last = state.last.saturating_add(1);
         let number = state.last;
         state.open.insert(number, room_id.to_owned());
-        Turn { order: self, number }
+        WriteGuard { order: self, number }
     }
 
     /// Waits until every write is over that began before this was called.
@@ -56,7 +56,7 @@ impl Order {
     }
 }
 
-impl Turn<'_> {
+impl WriteGuard<'_> {
     /// Waits until no earlier write of this room is under way.
     pub(super) async fn is_first(&self) {
         loop {
@@ -79,7 +79,7 @@ impl Turn<'_> {
     }
 }
 
-impl Drop for Turn<'_> {
+impl Drop for WriteGuard<'_> {
     fn drop(&mut self) {
         self.order.state.lock().open.remove(&self.number);
         self.order.ended.notify_waiters();

@@ -32,7 +32,7 @@ mod unwanted;
 use bytes::Bytes;
 
 use self::noted::Noted;
-use self::peer_prunes::Held;
+use self::peer_prunes::PeerPrunes;
 use self::unwanted::Unwanted;
 use super::subscribers::table::SubscriberId;
 use super::{Config, Kind};
@@ -124,7 +124,7 @@ pub(super) struct Tally {
 #[derive(Debug)]
 pub(super) struct Interest {
     limits: Limits,
-    held: Held,
+    held: PeerPrunes,
     noted: Noted,
     unwanted: Unwanted,
 }

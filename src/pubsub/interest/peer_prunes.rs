@@ -17,7 +17,7 @@ const SPARED_MAX: usize = 64;
 
 /// What peers have pruned.
 #[derive(Debug, Default)]
-pub(super) struct Held {
+pub(super) struct PeerPrunes {
     channels: IndexMap<Name, Pruners>,
     /// How many channels each peer has pruned.
     counts: BTreeMap<NodeId, u64>,
@@ -48,7 +48,7 @@ impl Equivalent<Name> for Query<'_> {
     }
 }
 
-impl Held {
+impl PeerPrunes {
     /// Gives who has pruned a channel, in order.
     pub(super) fn of(&self, kind: Kind, channel: &[u8]) -> &[NodeId] {
         if self.channels.is_empty() {

@@ -24,7 +24,7 @@ const PREFIX: u64 = 4;
 #[derive(Debug)]
 pub(crate) struct Outbox {
     limit: u64,
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<QueuedFrames>,
     arrival: Notify,
     end: watch::Sender<End>,
 }
@@ -40,7 +40,7 @@ enum End {
 }
 
 #[derive(Debug, Default)]
-struct Waiting {
+struct QueuedFrames {
     parcels: VecDeque<Parcel>,
     bytes: u64,
     /// How many messages were pushed: the number of the next one.
@@ -85,7 +85,11 @@ impl Outbox {
     pub(crate) fn beginning_with(number: u64, limit: u64) -> Self {
         Self {
             limit,
-            waiting: Mutex::new(Waiting { next: number, told: number, ..Waiting::default() }),
+            waiting: Mutex::new(QueuedFrames {
+                next: number,
+                told: number,
+                ..QueuedFrames::default()
+            }),
             arrival: Notify::new(),
             end: watch::Sender::new(End::Open),
         }
@@ -149,7 +153,7 @@ impl Outbox {
         is_kept
     }
 
-    fn push(&self, waiting: &mut Waiting, limit: u64, parcel: Parcel) -> bool {
+    fn push(&self, waiting: &mut QueuedFrames, limit: u64, parcel: Parcel) -> bool {
         let bytes = waiting.bytes.saturating_add(parcel.cost());
         if bytes > limit || *self.end.borrow() != End::Open {
             return false;
@@ -267,7 +271,7 @@ impl Outbox {
     pub(crate) fn fill(&self) -> Fill {
         let waiting = self.waiting.lock();
         let frames = waiting.parcels.len() as u64;
-        let Waiting { bytes, dropped, sent, sent_bytes, .. } = *waiting;
+        let QueuedFrames { bytes, dropped, sent, sent_bytes, .. } = *waiting;
         Fill { bytes, frames, dropped, sent, sent_bytes }
     }
 }

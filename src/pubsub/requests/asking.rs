@@ -40,7 +40,7 @@ impl Limits {
 
 /// Where responders may be.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::pubsub) enum Place {
+pub(in crate::pubsub) enum ResponderSite {
     /// On this node.
     Here,
     /// On a linked peer.
@@ -57,9 +57,9 @@ pub(in crate::pubsub) enum Event {
     /// A peer says whether it has a responder to the channel of a request.
     Sought { peer: NodeId, id: u64, is_here: bool },
     /// The responder has replied.
-    Replied { place: Place, id: u64, payload: Bytes },
+    Replied { place: ResponderSite, id: u64, payload: Bytes },
     /// There is no reply, and the reason.
-    Refused { place: Place, id: u64, refusal: Refusal },
+    Refused { place: ResponderSite, id: u64, refusal: Refusal },
     /// A request could not be queued for the peer.
     LinkFull { peer: NodeId, id: u64, waiting: u64, limit: u64 },
     /// There is a lane to this peer, which is not up yet.
@@ -117,7 +117,7 @@ impl Request {
 #[derive(Debug, PartialEq, Eq)]
 enum Stage {
     /// A responder has it, or will be given it.
-    Sent(Place),
+    Sent(ResponderSite),
     /// It is kept back until one of these says that it has a responder. Never empty.
     Seeking(BTreeSet<NodeId>),
 }
@@ -163,7 +163,7 @@ impl Asking {
             Event::Refused { place, id, refusal } => self.refused(place, id, refusal),
             Event::LinkFull { peer, id, waiting, limit } => {
                 let error = RequestError::LinkFull { node: peer, waiting, limit };
-                self.end(Place::At(peer), id, Err(error))
+                self.end(ResponderSite::At(peer), id, Err(error))
             }
             Event::Linked(peer) => {
                 self.peers.entry(peer).or_insert(None);
@@ -180,7 +180,7 @@ impl Asking {
     }
 
     fn ask(&mut self, id: u64, channel: Bytes, payload: Bytes) -> Vec<Action> {
-        let stage = Stage::Sent(Place::Here);
+        let stage = Stage::Sent(ResponderSite::Here);
         let give = Action::Give { id, channel: channel.clone(), payload: payload.clone() };
         let request = Request { channel, payload, stage, refused: BTreeSet::new() };
         self.bytes = self.bytes.saturating_add(request.cost());
@@ -195,7 +195,12 @@ impl Asking {
     }
 
     /// Ends a request that is at `place`. Anything else is an answer that nobody waits for.
-    fn end(&mut self, place: Place, id: u64, result: Result<Bytes, RequestError>) -> Vec<Action> {
+    fn end(
+        &mut self,
+        place: ResponderSite,
+        id: u64,
+        result: Result<Bytes, RequestError>,
+    ) -> Vec<Action> {
         let is_there = |request: &Request| request.stage == Stage::Sent(place);
         if !self.requests.get(&id).is_some_and(is_there) {
             return Vec::new();
@@ -204,12 +209,12 @@ impl Asking {
         vec![Action::End { id, result }]
     }
 
-    fn refused(&mut self, place: Place, id: u64, refusal: Refusal) -> Vec<Action> {
+    fn refused(&mut self, place: ResponderSite, id: u64, refusal: Refusal) -> Vec<Action> {
         let Some(request) = self.requests.get_mut(&id) else { return Vec::new() };
         if request.stage != Stage::Sent(place) {
             return Vec::new();
         }
-        if let Place::At(peer) = place
+        if let ResponderSite::At(peer) = place
             && matches!(refusal, Refusal::Nobody | Refusal::Busy { .. })
         {
             // When it is busy, the next one may ask for another.
@@ -217,7 +222,7 @@ impl Asking {
         }
         let error = match refusal {
             Refusal::Nobody => {
-                if let Place::At(peer) = place {
+                if let ResponderSite::At(peer) = place {
                     request.refused.insert(peer);
                 }
                 return self.go_on(id);
@@ -265,7 +270,7 @@ impl Asking {
 
     fn send(&mut self, peer: NodeId, attempt: u64, id: u64) -> Vec<Action> {
         let Some(request) = self.requests.get_mut(&id) else { return Vec::new() };
-        request.stage = Stage::Sent(Place::At(peer));
+        request.stage = Stage::Sent(ResponderSite::At(peer));
         let (channel, payload) = (request.channel.clone(), request.payload.clone());
         vec![Action::Send { peer, attempt, id, channel, payload }]
     }
@@ -310,10 +315,11 @@ impl Asking {
     /// Nothing will be answered on the stream that was open to a peer.
     fn lost(&mut self, peer: NodeId) -> Vec<Action> {
         self.routes.forget(peer);
-        let place = Stage::Sent(Place::At(peer));
+        let place = Stage::Sent(ResponderSite::At(peer));
         let is_lost = |(_, request): &(&u64, &Request)| request.stage == place;
         let lost: Vec<u64> = self.requests.iter().filter(is_lost).map(|(id, _)| *id).collect();
-        let end = |id| self.end(Place::At(peer), id, Err(RequestError::Gone { node: peer }));
+        let end =
+            |id| self.end(ResponderSite::At(peer), id, Err(RequestError::Gone { node: peer }));
         lost.into_iter().flat_map(end).collect()
     }
 

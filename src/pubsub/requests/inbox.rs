@@ -22,13 +22,13 @@ pub(super) struct Inbox {
 
 #[derive(Debug, Default)]
 struct Backlog {
-    requests: VecDeque<Waiting>,
+    requests: VecDeque<QueuedRequest>,
     is_closed: bool,
 }
 
 /// A request that waits.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct QueuedRequest {
     pub(super) payload: Bytes,
     /// What it weighs against the limits.
     pub(super) size: u64,
@@ -50,13 +50,13 @@ impl Inbox {
     }
 
     /// Appends a request.
-    pub(super) fn push(&self, waiting: Waiting) {
+    pub(super) fn push(&self, waiting: QueuedRequest) {
         self.backlog.lock().requests.push_back(waiting);
         self.arrival.notify_one();
     }
 
     /// Takes the oldest request if there is one, and tells whether more may come.
-    fn try_take(&self) -> (Option<Waiting>, bool) {
+    fn try_take(&self) -> (Option<QueuedRequest>, bool) {
         let mut backlog = self.backlog.lock();
         let waiting = backlog.requests.pop_front();
         let (is_more, is_closed) = (!backlog.requests.is_empty(), backlog.is_closed);
@@ -72,7 +72,7 @@ impl Inbox {
     ///
     /// # Cancel safety
     /// Safe: a request is taken only when it is returned.
-    pub(super) async fn take(&self) -> Option<Waiting> {
+    pub(super) async fn take(&self) -> Option<QueuedRequest> {
         loop {
             match self.try_take() {
                 (None, false) => self.arrival.notified().await,
@@ -82,7 +82,7 @@ impl Inbox {
     }
 
     /// Takes no more requests, and gives back those that wait.
-    pub(super) fn close(&self) -> VecDeque<Waiting> {
+    pub(super) fn close(&self) -> VecDeque<QueuedRequest> {
         let mut backlog = self.backlog.lock();
         backlog.is_closed = true;
         let waiting = std::mem::take(&mut backlog.requests);

@@ -29,10 +29,10 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 pub(super) use self::asking::Event;
-use self::asking::{Action, Asking, Place};
+use self::asking::{Action, Asking, ResponderSite};
 pub use self::error::{RequestError, Unit};
 use self::frame::Refusal;
-use self::inbox::{Inbox, Origin, Waiting};
+use self::inbox::{Inbox, Origin, QueuedRequest};
 pub use self::responder::{Request, Responder};
 use self::responders::{Choice, ResponderId, Responders};
 use super::hub::{Hub, State};
@@ -187,7 +187,7 @@ impl State {
         match action {
             Action::Give { id, channel, payload } => {
                 let refusal = self.give(&channel, payload, Origin::Here { id })?;
-                Some(Event::Refused { place: Place::Here, id, refusal })
+                Some(Event::Refused { place: ResponderSite::Here, id, refusal })
             }
             Action::Seek { peer, id, channel } => {
                 if let Some(lane) = self.lanes.get(&peer) {
@@ -222,7 +222,7 @@ impl State {
         match requests.responders.choose(channel, size) {
             Choice::Chosen(id) => {
                 let inbox = requests.inboxes.get(&id)?;
-                inbox.push(Waiting { payload, size, origin });
+                inbox.push(QueuedRequest { payload, size, origin });
                 None
             }
             Choice::Busy { waiting, limit, unit } => {
@@ -236,7 +236,9 @@ impl State {
     /// Tells who asked that there is no reply.
     fn turn_away(&mut self, origin: Origin, refusal: Refusal) {
         match origin {
-            Origin::Here { id } => self.ask(Event::Refused { place: Place::Here, id, refusal }),
+            Origin::Here { id } => {
+                self.ask(Event::Refused { place: ResponderSite::Here, id, refusal })
+            }
             Origin::Peer { answers, id } => refuse(&answers, id, refusal),
         }
     }
@@ -255,12 +257,12 @@ impl State {
     pub(super) fn take_reply(&mut self, peer: NodeId, reply: frame::Reply) {
         let frame::Reply { id, payload } = reply;
         let payload = own(&payload);
-        self.ask(Event::Replied { place: Place::At(peer), id, payload });
+        self.ask(Event::Replied { place: ResponderSite::At(peer), id, payload });
     }
 
     /// Takes in a peer's word that there is no reply.
     pub(super) fn take_refusal(&mut self, peer: NodeId, id: u64, refusal: Refusal) {
-        self.ask(Event::Refused { place: Place::At(peer), id, refusal });
+        self.ask(Event::Refused { place: ResponderSite::At(peer), id, refusal });
     }
 
     /// Ends all requests and responders.

@@ -8,9 +8,9 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::asking::{Event, Place};
+use super::asking::{Event, ResponderSite};
 use super::frame::Refusal;
-use super::inbox::{Inbox, Origin, Waiting};
+use super::inbox::{Inbox, Origin, QueuedRequest};
 use super::responders::ResponderId;
 use crate::pubsub::Error;
 use crate::pubsub::hub::Hub;
@@ -40,7 +40,7 @@ impl Responder {
     /// # Cancel safety
     /// Safe: a request is taken only when it is returned.
     pub async fn next(&self) -> Option<Request> {
-        let Waiting { payload, size, origin } = self.inbox.take().await?;
+        let QueuedRequest { payload, size, origin } = self.inbox.take().await?;
         let ticket = Ticket { hub: Arc::clone(&self.hub), responder: self.id, size, origin };
         Some(Request { channel: self.inbox.channel.clone(), payload, ticket: Some(ticket) })
     }
@@ -57,7 +57,7 @@ impl Drop for Responder {
         let mut state = self.hub.state();
         state.requests.responders.close(self.id);
         state.requests.inboxes.remove(&self.id);
-        for Waiting { payload, origin, .. } in self.inbox.close() {
+        for QueuedRequest { payload, origin, .. } in self.inbox.close() {
             // Another responder of this node may take it.
             if let Some(refusal) = state.give(&self.inbox.channel, payload, origin.clone()) {
                 state.turn_away(origin, refusal);
@@ -116,7 +116,7 @@ impl Ticket {
         state.requests.responders.done(self.responder, self.size);
         match (self.origin, answer) {
             (Origin::Here { id }, Ok(payload)) => {
-                state.ask(Event::Replied { place: Place::Here, id, payload });
+                state.ask(Event::Replied { place: ResponderSite::Here, id, payload });
             }
             (Origin::Peer { answers, id }, Ok(payload)) => {
                 // A large reply is copied; not under the lock.

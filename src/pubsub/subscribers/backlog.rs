@@ -28,7 +28,7 @@ const ROOM_MAX: usize = 256;
 #[derive(Debug, Default)]
 pub(crate) struct Backlog {
     strict: VecDeque<Entry>,
-    loose: VecDeque<Place>,
+    loose: VecDeque<LooseSlot>,
     /// The number of the first place of `loose`; those behind it are numbered on.
     first_place: u64,
     gaps: usize,
@@ -45,19 +45,19 @@ pub(crate) struct Backlog {
 
 /// A message that waits.
 #[derive(Debug)]
-pub(crate) struct Waiting {
+pub(crate) struct QueuedMessage {
     pub(crate) message: Message,
     /// Until when it may wait for the state of this node; none when that has it already. A message that replaces an older one
     /// keeps the earlier of both, so that the wait stays bounded.
     pub(crate) due: Option<Instant>,
 }
 
-impl Waiting {
+impl QueuedMessage {
     /// Gives what it weighs against the limits.
     pub(crate) fn cost(&self) -> u64 {
         let Message { pattern, channel, payload, .. } = &self.message;
         let pattern = pattern.as_ref().map_or(0, |pattern| pattern.len());
-        (channel.len() + payload.len() + pattern + size_of::<Place>()) as u64
+        (channel.len() + payload.len() + pattern + size_of::<LooseSlot>()) as u64
     }
 
     /// Gives how many published messages it stands for, itself included.
@@ -69,12 +69,12 @@ impl Waiting {
 #[derive(Debug)]
 struct Entry {
     arrival: u64,
-    waiting: Waiting,
+    waiting: QueuedMessage,
 }
 
 /// A place in `loose`; empty when its message was replaced.
 #[derive(Debug, Default)]
-struct Place {
+struct LooseSlot {
     entry: Option<Entry>,
     /// Whether `latest` names it.
     is_latest: bool,
@@ -97,23 +97,23 @@ impl Key {
 
 impl Backlog {
     /// Appends a message that is never dropped.
-    pub(crate) fn push_strict(&mut self, waiting: Waiting) {
+    pub(crate) fn push_strict(&mut self, waiting: QueuedMessage) {
         let entry = self.enter(waiting);
         self.strict_bytes = self.strict_bytes.saturating_add(entry.waiting.cost());
         self.strict.push_back(entry);
     }
 
     /// Appends a message that may be dropped, and if `is_latest`, may be replaced.
-    pub(crate) fn push_loose(&mut self, waiting: Waiting, is_latest: bool) {
+    pub(crate) fn push_loose(&mut self, waiting: QueuedMessage, is_latest: bool) {
         let entry = self.enter(waiting);
         if is_latest {
             let number = self.first_place + self.loose.len() as u64;
             self.latest.insert(Key::of(&entry.waiting.message), number);
         }
-        self.loose.push_back(Place { entry: Some(entry), is_latest });
+        self.loose.push_back(LooseSlot { entry: Some(entry), is_latest });
     }
 
-    fn enter(&mut self, waiting: Waiting) -> Entry {
+    fn enter(&mut self, waiting: QueuedMessage) -> Entry {
         self.arrivals += 1;
         self.bytes = self.bytes.saturating_add(waiting.cost());
         self.published = self.published.saturating_add(waiting.published());
@@ -121,7 +121,7 @@ impl Backlog {
     }
 
     /// Takes out the message that waits of the same subscription and channel, if one does, and has `newer` stand for it.
-    pub(crate) fn replace(&mut self, newer: &mut Waiting) -> bool {
+    pub(crate) fn replace(&mut self, newer: &mut QueuedMessage) -> bool {
         if self.latest.is_empty() {
             return false;
         }
@@ -170,7 +170,7 @@ impl Backlog {
     }
 
     /// Shows the oldest message.
-    pub(crate) fn front(&mut self) -> Option<&Waiting> {
+    pub(crate) fn front(&mut self) -> Option<&QueuedMessage> {
         let entry = match self.is_loose_next()? {
             true => self.loose.front()?.entry.as_ref(),
             false => self.strict.front(),
@@ -188,7 +188,7 @@ impl Backlog {
         waiting.map(|waiting| waiting.message)
     }
 
-    fn pop_strict(&mut self) -> Option<Waiting> {
+    fn pop_strict(&mut self) -> Option<QueuedMessage> {
         let Entry { waiting, .. } = self.strict.pop_front()?;
         self.strict_bytes = self.strict_bytes.saturating_sub(waiting.cost());
         self.leave(&waiting);
@@ -196,8 +196,8 @@ impl Backlog {
     }
 
     /// Takes the first place of `loose`, which holds a message: see [`Backlog::loose_front`].
-    fn pop_loose(&mut self) -> Option<Waiting> {
-        let Place { entry, is_latest } = self.loose.pop_front()?;
+    fn pop_loose(&mut self) -> Option<QueuedMessage> {
+        let LooseSlot { entry, is_latest } = self.loose.pop_front()?;
         self.first_place += 1;
         let Entry { waiting, .. } = entry?;
         if is_latest {
@@ -211,8 +211,8 @@ impl Backlog {
     fn loose_front(&mut self) -> Option<u64> {
         loop {
             match self.loose.front()? {
-                Place { entry: Some(entry), .. } => return Some(entry.arrival),
-                Place { entry: None, .. } => {
+                LooseSlot { entry: Some(entry), .. } => return Some(entry.arrival),
+                LooseSlot { entry: None, .. } => {
                     self.loose.pop_front();
                     self.first_place += 1;
                     self.gaps = self.gaps.saturating_sub(1);
@@ -221,7 +221,7 @@ impl Backlog {
         }
     }
 
-    fn leave(&mut self, waiting: &Waiting) {
+    fn leave(&mut self, waiting: &QueuedMessage) {
         self.bytes = self.bytes.saturating_sub(waiting.cost());
         self.published = self.published.saturating_sub(waiting.published());
     }

@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep_until};
 
-use super::backlog::{Backlog, Waiting};
+use super::backlog::{Backlog, QueuedMessage};
 use super::causal::{CausalGate, Verdict, Wait};
 use super::losses::Losses;
 use crate::pubsub::{Cause, Delivery, Error, Message, Policy, QueueLimits};
@@ -158,7 +158,7 @@ impl Queue {
         // Who receives was told of those that wait already, and these change nothing about them.
         let is_told = policy == Policy::Disconnect && inner.backlog.is_strict();
         for message in messages {
-            let waiting = Waiting { due: self.gate.due(message.position), message };
+            let waiting = QueuedMessage { due: self.gate.due(message.position), message };
             tell(match policy {
                 _ if inner.end.is_some() => Pushed::Ended,
                 Policy::Disconnect => self.push_strict(&mut inner, waiting),
@@ -172,7 +172,7 @@ impl Queue {
         }
     }
 
-    fn push_strict(&self, inner: &mut Inner, waiting: Waiting) -> Pushed {
+    fn push_strict(&self, inner: &mut Inner, waiting: QueuedMessage) -> Pushed {
         self.make_room(inner, waiting.cost());
         inner.backlog.push_strict(waiting);
         let was_soft = inner.soft_since.is_some();
@@ -186,7 +186,7 @@ impl Queue {
         Pushed::Queued
     }
 
-    fn push_loose(&self, inner: &mut Inner, mut waiting: Waiting, is_latest: bool) -> Pushed {
+    fn push_loose(&self, inner: &mut Inner, mut waiting: QueuedMessage, is_latest: bool) -> Pushed {
         let size = waiting.cost();
         if inner.backlog.strict_bytes.saturating_add(size) > self.limits.hard.as_u64() {
             self.lose(inner, Cause::Slow, Some(1));

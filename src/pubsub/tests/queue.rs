@@ -9,7 +9,7 @@ use bytesize::ByteSize;
 use proptest::prelude::*;
 
 use super::*;
-use crate::pubsub::subscribers::backlog::Waiting;
+use crate::pubsub::subscribers::backlog::QueuedMessage;
 use crate::pubsub::subscribers::causal::{CausalGate, Stateless};
 use crate::pubsub::subscribers::queue::{Pushed, Queue, Totals};
 
@@ -20,7 +20,7 @@ fn sized(channel: &'static str, size: usize) -> Message {
 }
 
 fn cost(message: &Message) -> u64 {
-    Waiting { message: message.clone(), due: None }.cost()
+    QueuedMessage { message: message.clone(), due: None }.cost()
 }
 
 /// A message that says which one it is.

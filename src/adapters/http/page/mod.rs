@@ -31,7 +31,7 @@ use serde::Serialize;
 use self::admission::{Admission, admit};
 use super::Config;
 use crate::node::config::Password;
-use crate::node::overview::{Entry, Process, Told};
+use crate::node::overview::{Entry, NodeAnswer, Process};
 use crate::node::status::Status;
 use crate::node::{Node, meter};
 
@@ -127,7 +127,7 @@ struct Cluster {
     voters_target: u16,
     /// The bounds of the classes of time in the reports, in microseconds.
     classes: &'static [u64],
-    nodes: Vec<Told>,
+    nodes: Vec<NodeAnswer>,
     /// The processes of the members, by the ids of their nodes.
     processes: BTreeMap<String, Process>,
 }

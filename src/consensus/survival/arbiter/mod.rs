@@ -29,7 +29,7 @@ pub(crate) const REMEDY: &str = "start the missing processes again on their mach
 
 /// What one of the others has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Told {
+pub(crate) enum SurveyAnswer {
     /// It was not asked yet.
     Nothing,
     /// It was asked and did not answer in time, or refused.
@@ -47,7 +47,7 @@ pub(crate) enum Told {
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Other {
     pub(crate) evidence: Evidence,
-    pub(crate) told: Told,
+    pub(crate) told: SurveyAnswer,
     /// Whether it lives on this host and keeps its data in memory alone. Looked at only where no leader is heard.
     pub(crate) is_in_memory: bool,
     /// Whether it has left this formation and emptied its log. It can come back only through a leader.
@@ -148,7 +148,9 @@ impl View {
 
     /// The others that have answered.
     pub(crate) fn answering(&self) -> impl Iterator<Item = NodeId> {
-        let answers = |it: &Other| matches!(it.told, Told::Free { .. } | Told::Promised { .. });
+        let answers = |it: &Other| {
+            matches!(it.told, SurveyAnswer::Free { .. } | SurveyAnswer::Promised { .. })
+        };
         self.others
             .iter()
             .filter(move |(id, it)| answers(it) && !is_out(self, **id))
@@ -314,18 +316,18 @@ fn doubt(view: &View) -> Option<Doubt> {
 
 /// A member that may live and does not answer.
 fn silent(view: &View) -> Option<NodeId> {
-    let is_silent = |it: &Other| it.is_known && it.told == Told::Silent;
+    let is_silent = |it: &Other| it.is_known && it.told == SurveyAnswer::Silent;
     view.others.iter().find(|(id, it)| is_silent(it) && !is_out(view, **id)).map(|(id, _)| *id)
 }
 
 /// What is left to settle among those who live.
 fn among_the_living(view: &View) -> Action {
     let living: Vec<_> = view.others.iter().filter(|(id, _)| !is_out(view, **id)).collect();
-    if living.iter().any(|(_, other)| other.told == Told::Led) {
+    if living.iter().any(|(_, other)| other.told == SurveyAnswer::Led) {
         return Action::Rest;
     }
-    if living.iter().any(|(_, other)| other.told == Told::Nothing) {
-        let unasked = living.iter().filter(|(_, other)| other.told == Told::Nothing);
+    if living.iter().any(|(_, other)| other.told == SurveyAnswer::Nothing) {
+        let unasked = living.iter().filter(|(_, other)| other.told == SurveyAnswer::Nothing);
         return Action::Ask(unasked.map(|(id, _)| **id).collect());
     }
     if let Some(id) = silent(view).filter(|_| !view.is_overdue()) {
@@ -341,10 +343,10 @@ fn among_the_living(view: &View) -> Action {
     let able = living.iter().filter(|(_, other)| other.may_continue);
     let best = able
         .filter_map(|(id, other)| match other.told {
-            Told::Free { last } | Told::Promised { last } => {
+            SurveyAnswer::Free { last } | SurveyAnswer::Promised { last } => {
                 Some((other.is_current, last, Reverse(**id)))
             }
-            Told::Nothing | Told::Silent | Told::Led => None,
+            SurveyAnswer::Nothing | SurveyAnswer::Silent | SurveyAnswer::Led => None,
         })
         .chain(view.may_vote.then_some((view.is_current, view.last, Reverse(view.node))))
         .max();
@@ -359,7 +361,7 @@ fn among_the_living(view: &View) -> Action {
     }
     // One that cannot continue itself may have answered writes. This node gets them as its follower.
     let index = |last: Option<LogId>| last.map(|id| id.index());
-    let has_more = |it: &Other| matches!(it.told, Told::Free { last } if last > view.last && index(last) > index(view.last));
+    let has_more = |it: &Other| matches!(it.told, SurveyAnswer::Free { last } if last > view.last && index(last) > index(view.last));
     if view.lost_for < CATCH_UP_MAX
         && let Some((id, _)) = living.iter().find(|(_, it)| it.is_probed && has_more(it))
     {
@@ -367,7 +369,7 @@ fn among_the_living(view: &View) -> Action {
             "the majority is dead, and this node catches up with node {id}"
         ));
     }
-    let free = living.iter().filter(|(_, other)| matches!(other.told, Told::Free { .. }));
+    let free = living.iter().filter(|(_, other)| matches!(other.told, SurveyAnswer::Free { .. }));
     let free: Vec<_> = free.map(|(id, _)| **id).collect();
     if free.is_empty() { Action::Reform } else { Action::Collect(free) }
 }

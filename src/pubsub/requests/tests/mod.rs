@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use proptest::prelude::*;
 use proptest::test_runner::TestCaseResult;
 
-use super::asking::{self, Action, Asking, Event, Place};
+use super::asking::{self, Action, Asking, Event, ResponderSite};
 use super::frame::Refusal;
 use super::responders::{self, Choice, ResponderId, Responders};
 use super::*;
@@ -47,7 +47,7 @@ struct Link {
 
 /// A request as its responder holds it.
 #[derive(Clone, Debug)]
-struct Held {
+struct OpenRequest {
     asker: usize,
     id: u64,
     attempt: u64,
@@ -59,7 +59,7 @@ struct Node {
     asking: Asking,
     responders: Responders,
     /// What each responder has, in order.
-    held: BTreeMap<ResponderId, VecDeque<Held>>,
+    held: BTreeMap<ResponderId, VecDeque<OpenRequest>>,
     names: BTreeMap<ResponderId, Bytes>,
 }
 
@@ -141,9 +141,13 @@ impl World {
         while let Some(action) = actions.pop_front() {
             let next = match action {
                 Action::Give { id, channel, .. } => {
-                    let held = Held { asker: node, id, attempt: 0, is_taken: false };
+                    let held = OpenRequest { asker: node, id, attempt: 0, is_taken: false };
                     let refusal = self.give(node, &channel, held);
-                    refusal.map(|refusal| Event::Refused { place: Place::Here, id, refusal })
+                    refusal.map(|refusal| Event::Refused {
+                        place: ResponderSite::Here,
+                        id,
+                        refusal,
+                    })
                 }
                 Action::Seek { peer, id, channel } => {
                     self.link(node, index(peer)).outbox.push_back(Frame::Seek { id, channel });
@@ -189,7 +193,7 @@ impl World {
         Ok(())
     }
 
-    fn give(&mut self, node: usize, channel: &Bytes, held: Held) -> Option<Refusal> {
+    fn give(&mut self, node: usize, channel: &Bytes, held: OpenRequest) -> Option<Refusal> {
         let Node { responders, held: all, .. } = &mut self.nodes[node];
         match responders.choose(channel, 1) {
             Choice::Chosen(responder) => {
@@ -204,10 +208,15 @@ impl World {
     }
 
     /// Tells who asked what has become of its request, if the stream is still there.
-    fn answer(&mut self, node: usize, held: &Held, answer: Result<(), Refusal>) -> TestCaseResult {
+    fn answer(
+        &mut self,
+        node: usize,
+        held: &OpenRequest,
+        answer: Result<(), Refusal>,
+    ) -> TestCaseResult {
         let id = held.id;
         if held.asker == node {
-            let place = Place::Here;
+            let place = ResponderSite::Here;
             let event = match answer {
                 Ok(()) => Event::Replied { place, id, payload: Bytes::new() },
                 Err(refusal) => Event::Refused { place, id, refusal },
@@ -343,7 +352,7 @@ impl World {
         let link = self.link(from, to);
         let Some(stream) = link.attempt else { return Ok(()) };
         let frame = if is_back { link.back.pop_front() } else { link.outbox.pop_front() };
-        let (peer, place) = (id(to), Place::At(id(to)));
+        let (peer, place) = (id(to), ResponderSite::At(id(to)));
         match frame {
             None => Ok(()),
             Some(Frame::Seek { id, channel }) => {
@@ -352,7 +361,7 @@ impl World {
                 Ok(())
             }
             Some(Frame::Request { attempt, id, channel }) if attempt == stream => {
-                let held = Held { asker: from, id, attempt, is_taken: false };
+                let held = OpenRequest { asker: from, id, attempt, is_taken: false };
                 let refusal = self.give(to, &channel, held);
                 let back = &mut self.link(from, to).back;
                 back.extend(refusal.map(|refusal| Frame::Refused { id, refusal }));
@@ -420,7 +429,7 @@ proptest! {
 #[test]
 fn answers_that_nobody_waits_for_are_ignored() {
     let mut asking = Asking::new(asking::Limits { requests: 1, bytes: 1 });
-    let (peer, place) = (id(1), Place::At(id(1)));
+    let (peer, place) = (id(1), ResponderSite::At(id(1)));
     for id in 0..3 {
         assert_eq!(asking.handle(Event::Sought { peer, id, is_here: true }), []);
         assert_eq!(asking.handle(Event::Replied { place, id, payload: Bytes::new() }), []);
@@ -434,14 +443,17 @@ fn answers_that_nobody_waits_for_are_ignored() {
     asking.handle(Event::Asked { id: 1, channel: channel.clone(), payload });
     let refusal = Refusal::Nobody;
     let seek = Action::Seek { peer, id: 1, channel };
-    assert_eq!(asking.handle(Event::Refused { place: Place::Here, id: 1, refusal }), [seek]);
+    assert_eq!(
+        asking.handle(Event::Refused { place: ResponderSite::Here, id: 1, refusal }),
+        [seek]
+    );
     // Not before it was sent there, and not from elsewhere.
     assert_eq!(asking.handle(Event::Refused { place, id: 1, refusal }), []);
     let from_stranger = Event::Sought { peer: id(0), id: 1, is_here: true };
     assert_eq!(asking.handle(from_stranger), []);
     let sent = asking.handle(Event::Sought { peer, id: 1, is_here: true });
     assert!(matches!(sent[..], [Action::Send { attempt: 1, id: 1, .. }]), "{sent:?}");
-    let place = Place::At(id(2));
+    let place = ResponderSite::At(id(2));
     assert_eq!(asking.handle(Event::Replied { place, id: 1, payload: Bytes::new() }), []);
     assert_eq!(asking.was_sent(1), Some(true));
 }

@@ -20,8 +20,8 @@ fn at(index: u64) -> Option<LogId> {
 }
 
 /// Node 1 looks at others; all of `1..=voters` vote.
-fn view(voters: u64, others: &[(u64, Evidence, Told)]) -> View {
-    let other = |(id, evidence, told): &(u64, Evidence, Told)| {
+fn view(voters: u64, others: &[(u64, Evidence, SurveyAnswer)]) -> View {
+    let other = |(id, evidence, told): &(u64, Evidence, SurveyAnswer)| {
         let is_in_memory = *evidence == Evidence::Alive;
         let other = Other {
             evidence: *evidence,
@@ -65,7 +65,7 @@ fn halts(view: &View, word: &str) {
 
 #[test]
 fn who_replays_the_past_does_not_judge_by_its_voters() {
-    let mut joiner = view(1, &[(2, DEAD, Told::Nothing)]);
+    let mut joiner = view(1, &[(2, DEAD, SurveyAnswer::Nothing)]);
     joiner.configurations = vec![[node(2)].into()];
     joiner.is_current = false;
     halts(&joiner, "caught up");
@@ -77,7 +77,8 @@ fn who_replays_the_past_does_not_judge_by_its_voters() {
 fn who_is_alone_or_led_rests() {
     assert_eq!(decide(&view(1, &[])), Action::Rest);
     assert_eq!(decide(&view(0, &[])), Action::Rest);
-    let mut led = view(3, &[(2, Evidence::Unknown, Told::Nothing), (3, DEAD, Told::Nothing)]);
+    let mut led =
+        view(3, &[(2, Evidence::Unknown, SurveyAnswer::Nothing), (3, DEAD, SurveyAnswer::Nothing)]);
     led.is_led = true;
     assert_eq!(decide(&led), Action::Rest);
     led.is_led = false;
@@ -86,34 +87,37 @@ fn who_is_alone_or_led_rests() {
 
 #[test]
 fn of_two_on_a_host_the_survivor_goes_on() {
-    assert_eq!(decide(&view(2, &[(2, DEAD, Told::Nothing)])), Action::Reform);
+    assert_eq!(decide(&view(2, &[(2, DEAD, SurveyAnswer::Nothing)])), Action::Reform);
     // Without this one the other could not go on, however long it was apart.
-    let mut long = view(2, &[(2, DEAD, Told::Nothing)]);
+    let mut long = view(2, &[(2, DEAD, SurveyAnswer::Nothing)]);
     long.apart = Some(Duration::from_secs(3600));
     assert_eq!(decide(&long), Action::Reform);
     // Even before anybody has noticed the silence.
-    let mut soon = view(2, &[(2, DEAD, Told::Nothing)]);
+    let mut soon = view(2, &[(2, DEAD, SurveyAnswer::Nothing)]);
     soon.is_led = true;
     assert_eq!(decide(&soon), Action::Reform);
 }
 
 #[test]
 fn a_stopped_or_foreign_or_durable_peer_halts_the_survivor() {
-    halts(&view(2, &[(2, Evidence::Alive, Told::Nothing)]), "no leader");
-    halts(&view(2, &[(2, Evidence::Unknown, Told::Nothing)]), "no leader");
-    halts(&view(2, &[(2, Evidence::Dead { is_durable: true }, Told::Nothing)]), "on disk");
+    halts(&view(2, &[(2, Evidence::Alive, SurveyAnswer::Nothing)]), "no leader");
+    halts(&view(2, &[(2, Evidence::Unknown, SurveyAnswer::Nothing)]), "no leader");
+    halts(&view(2, &[(2, Evidence::Dead { is_durable: true }, SurveyAnswer::Nothing)]), "on disk");
     halts(
-        &view(3, &[(2, DEAD, Told::Nothing), (3, Evidence::Unknown, Told::Nothing)]),
+        &view(
+            3,
+            &[(2, DEAD, SurveyAnswer::Nothing), (3, Evidence::Unknown, SurveyAnswer::Nothing)],
+        ),
         "no leader",
     );
     let others = [
-        (2, DEAD, Told::Nothing),
-        (3, DEAD, Told::Nothing),
-        (4, DEAD, Told::Nothing),
-        (5, Evidence::Unknown, Told::Free { last: None }),
+        (2, DEAD, SurveyAnswer::Nothing),
+        (3, DEAD, SurveyAnswer::Nothing),
+        (4, DEAD, SurveyAnswer::Nothing),
+        (5, Evidence::Unknown, SurveyAnswer::Free { last: None }),
     ];
     halts(&view(5, &others), "nothing proves");
-    let mut never = view(2, &[(2, DEAD, Told::Nothing)]);
+    let mut never = view(2, &[(2, DEAD, SurveyAnswer::Nothing)]);
     never.apart = None;
     halts(&never, "since its start");
 }
@@ -121,28 +125,28 @@ fn a_stopped_or_foreign_or_durable_peer_halts_the_survivor() {
 #[test]
 fn of_two_survivors_of_five_the_one_with_more_goes_on() {
     let others = |told| {
-        let dead = [2, 3, 4].map(|id| (id, DEAD, Told::Nothing));
+        let dead = [2, 3, 4].map(|id| (id, DEAD, SurveyAnswer::Nothing));
         [dead[0], dead[1], dead[2], (5, Evidence::Alive, told)]
     };
     let decided = |told| decide(&view(5, &others(told)));
-    assert_eq!(decided(Told::Nothing), Action::Ask(vec![node(5)]));
-    assert_eq!(decided(Told::Free { last: at(11) }), Action::Await(node(5)));
-    assert_eq!(decided(Told::Free { last: at(10) }), Action::Collect(vec![node(5)]));
-    assert_eq!(decided(Told::Free { last: None }), Action::Collect(vec![node(5)]));
-    assert_eq!(decided(Told::Promised { last: at(9) }), Action::Reform);
-    assert_eq!(decided(Told::Led), Action::Rest);
-    halts(&view(5, &others(Told::Silent)), "does not answer");
+    assert_eq!(decided(SurveyAnswer::Nothing), Action::Ask(vec![node(5)]));
+    assert_eq!(decided(SurveyAnswer::Free { last: at(11) }), Action::Await(node(5)));
+    assert_eq!(decided(SurveyAnswer::Free { last: at(10) }), Action::Collect(vec![node(5)]));
+    assert_eq!(decided(SurveyAnswer::Free { last: None }), Action::Collect(vec![node(5)]));
+    assert_eq!(decided(SurveyAnswer::Promised { last: at(9) }), Action::Reform);
+    assert_eq!(decided(SurveyAnswer::Led), Action::Rest);
+    halts(&view(5, &others(SurveyAnswer::Silent)), "does not answer");
     // Both see the same: exactly one of two with equal logs goes on.
-    let mut theirs = view(5, &[(1, Evidence::Alive, Told::Free { last: at(10) })]);
+    let mut theirs = view(5, &[(1, Evidence::Alive, SurveyAnswer::Free { last: at(10) })]);
     theirs.node = node(5);
-    theirs.others.extend(view(5, &others(Told::Nothing)).others);
+    theirs.others.extend(view(5, &others(SurveyAnswer::Nothing)).others);
     theirs.others.remove(&node(5));
     assert_eq!(decide(&theirs), Action::Await(node(1)));
 }
 
 #[test]
 fn one_that_was_apart_while_the_votes_may_have_moved_halts() {
-    let mut apart = view(3, &[(2, DEAD, Told::Nothing), (3, DEAD, Told::Nothing)]);
+    let mut apart = view(3, &[(2, DEAD, SurveyAnswer::Nothing), (3, DEAD, SurveyAnswer::Nothing)]);
     assert_eq!(decide(&apart), Action::Reform);
     apart.apart = Some(APART_MAX + Duration::from_millis(1));
     halts(&apart, "apart");
@@ -151,13 +155,13 @@ fn one_that_was_apart_while_the_votes_may_have_moved_halts() {
 #[test]
 fn everybody_with_a_session_is_asked_and_a_change_of_voters_needs_both_sets() {
     let observer =
-        |told| decide(&view(2, &[(2, DEAD, Told::Nothing), (7, Evidence::Unknown, told)]));
-    assert_eq!(observer(Told::Nothing), Action::Ask(vec![node(7)]));
-    assert!(matches!(observer(Told::Silent), Action::Halt(_)));
+        |told| decide(&view(2, &[(2, DEAD, SurveyAnswer::Nothing), (7, Evidence::Unknown, told)]));
+    assert_eq!(observer(SurveyAnswer::Nothing), Action::Ask(vec![node(7)]));
+    assert!(matches!(observer(SurveyAnswer::Silent), Action::Halt(_)));
     // It has more, but runs elsewhere, where it could prove nothing.
-    assert_eq!(observer(Told::Free { last: at(99) }), Action::Collect(vec![node(7)]));
-    assert_eq!(observer(Told::Promised { last: at(99) }), Action::Reform);
-    let others = [(2, DEAD, Told::Nothing), (3, Evidence::Alive, Told::Nothing)];
+    assert_eq!(observer(SurveyAnswer::Free { last: at(99) }), Action::Collect(vec![node(7)]));
+    assert_eq!(observer(SurveyAnswer::Promised { last: at(99) }), Action::Reform);
+    let others = [(2, DEAD, SurveyAnswer::Nothing), (3, Evidence::Alive, SurveyAnswer::Nothing)];
     let mut joint = view(1, &others);
     joint.configurations.push([1, 2, 3].map(node).into());
     halts(&joint, "no leader");
@@ -167,7 +171,7 @@ fn everybody_with_a_session_is_asked_and_a_change_of_voters_needs_both_sets() {
 
 #[test]
 fn of_two_on_a_host_one_goes_on_without_a_silent_one_in_time() {
-    let mut silent = view(2, &[(2, Evidence::Alive, Told::Nothing)]);
+    let mut silent = view(2, &[(2, Evidence::Alive, SurveyAnswer::Nothing)]);
     silent.silence = Duration::from_millis(1_999);
     halts(&silent, "no leader");
     silent.silence = Duration::from_secs(2);
@@ -204,7 +208,7 @@ fn of_two_on_a_host_one_goes_on_without_a_silent_one_in_time() {
 fn who_was_left_follows_and_goes_on_itself_only_if_nothing_else_is_left() {
     let next = crate::ids::FormationId::first(7).next(8);
     let claim = Claim { next, by: node(2), other: node(1), is_shared: false };
-    let mut left = view(2, &[(2, Evidence::Alive, Told::Nothing)]);
+    let mut left = view(2, &[(2, Evidence::Alive, SurveyAnswer::Nothing)]);
     (left.claim, left.silence) = (Some(claim), Duration::from_secs(60));
     assert_eq!(decide(&left), Action::Follow(claim));
     left.others.get_mut(&node(2)).unwrap().evidence = DEAD;
@@ -223,8 +227,8 @@ fn probe(view: &mut View, number: u64) {
 
 #[test]
 fn a_voter_on_another_machine_takes_part_once_it_answers_a_probe() {
-    let dead = |number| (number, DEAD, Told::Nothing);
-    let far = (2, Evidence::Unknown, Told::Free { last: at(11) });
+    let dead = |number| (number, DEAD, SurveyAnswer::Nothing);
+    let far = (2, Evidence::Unknown, SurveyAnswer::Free { last: at(11) });
     let mut five = view(5, &[far, dead(3), dead(4), dead(5)]);
     halts(&five, "nothing proves");
     probe(&mut five, 2);
@@ -236,7 +240,7 @@ fn a_voter_on_another_machine_takes_part_once_it_answers_a_probe() {
 
 #[test]
 fn a_late_proof_begins_a_branch() {
-    let mut late = view(3, &[(2, DEAD, Told::Nothing), (3, DEAD, Told::Nothing)]);
+    let mut late = view(3, &[(2, DEAD, SurveyAnswer::Nothing), (3, DEAD, SurveyAnswer::Nothing)]);
     late.apart = Some(Duration::from_secs(60));
     halts(&late, "apart");
     late.is_open_fleet = true;
@@ -247,7 +251,7 @@ fn a_late_proof_begins_a_branch() {
 
 #[test]
 fn without_proof_survivors_go_on_only_when_told_to_and_never_beside_data_folders() {
-    let silent = |number| (number, Evidence::Unknown, Told::Silent);
+    let silent = |number| (number, Evidence::Unknown, SurveyAnswer::Silent);
     let mut cut = view(3, &[silent(2), silent(3)]);
     (cut.silence, cut.is_open_fleet) = (Duration::from_secs(3600), true);
     halts(&cut, "lost_majority=continue");
@@ -256,16 +260,17 @@ fn without_proof_survivors_go_on_only_when_told_to_and_never_beside_data_folders
     halts(&View { is_pinned: true, ..cut.clone() }, "no leader");
     halts(&View { silence: Duration::from_secs(9), ..cut.clone() }, "no leader");
     halts(&View { may_vote: false, ..cut.clone() }, "may vote");
-    cut.others.get_mut(&node(2)).unwrap().told = Told::Free { last: at(1) };
+    cut.others.get_mut(&node(2)).unwrap().told = SurveyAnswer::Free { last: at(1) };
     halts(&cut, "no leader");
 }
 
 #[test]
 fn who_has_promised_another_or_was_left_begins_a_branch() {
-    let mut promised = view(3, &[(2, DEAD, Told::Nothing), (3, DEAD, Told::Nothing)]);
+    let mut promised =
+        view(3, &[(2, DEAD, SurveyAnswer::Nothing), (3, DEAD, SurveyAnswer::Nothing)]);
     (promised.is_promised_away, promised.is_open_fleet) = (true, true);
     assert!(decide(&promised) == Action::Reform && promised.is_in_doubt());
-    let silent = |number| (number, Evidence::Unknown, Told::Silent);
+    let silent = |number| (number, Evidence::Unknown, SurveyAnswer::Silent);
     let mut left = View { is_open_fleet: true, ..view(3, &[silent(2), silent(3)]) };
     halts(&left, "no leader");
     left.others.values_mut().for_each(|other| other.has_left = true);
@@ -274,14 +279,14 @@ fn who_has_promised_another_or_was_left_begins_a_branch() {
 
 #[test]
 fn a_pinned_cluster_recovers_by_proof_beside_one_that_serves() {
-    let lost = view(2, &[(2, DEAD, Told::Nothing)]);
+    let lost = view(2, &[(2, DEAD, SurveyAnswer::Nothing)]);
     assert_eq!(decide(&View { is_pinned: true, is_other_led: true, ..lost }), Action::Reform);
 }
 
 #[test]
 fn the_survivor_first_catches_up_with_a_node_that_must_not_vote() {
-    let ahead = (3, Evidence::Unknown, Told::Free { last: at(11) });
-    let mut behind = view(2, &[(2, DEAD, Told::Nothing), ahead]);
+    let ahead = (3, Evidence::Unknown, SurveyAnswer::Free { last: at(11) });
+    let mut behind = view(2, &[(2, DEAD, SurveyAnswer::Nothing), ahead]);
     behind.others.get_mut(&node(3)).unwrap().is_probed = true;
     halts(&behind, "catches up");
     assert_eq!(decide(&View { lost_for: CATCH_UP_MAX, ..behind }), Action::Collect(vec![node(3)]));

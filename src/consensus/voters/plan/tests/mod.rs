@@ -214,7 +214,7 @@ fn learners_that_are_there_for_nothing_are_dropped() {
 
 /// What may happen between two plans.
 #[derive(Clone, Debug)]
-enum Turn {
+enum Disturbance {
     Join {
         zone: u8,
         host: u8,
@@ -419,23 +419,23 @@ impl World {
         }
     }
 
-    fn turn(&mut self, turn: Turn) {
+    fn turn(&mut self, turn: Disturbance) {
         match turn {
-            Turn::Join { zone, host } if self.processes.len() < 12 => self.join(zone, host),
-            Turn::Join { .. } => {}
-            Turn::Crash(index) => {
+            Disturbance::Join { zone, host } if self.processes.len() < 12 => self.join(zone, host),
+            Disturbance::Join { .. } => {}
+            Disturbance::Crash(index) => {
                 self.pick(index).dead_for.get_or_insert(0);
                 self.pass(1);
             }
-            Turn::Recover(index) => {
+            Disturbance::Recover(index) => {
                 let process = self.pick(index);
                 (process.dead_for, process.leaving_for) = (None, None);
                 process.session = true;
             }
-            Turn::Leave(index) => {
+            Disturbance::Leave(index) => {
                 self.pick(index).leaving_for.get_or_insert(0);
             }
-            Turn::ChangeLeader(index) => {
+            Disturbance::ChangeLeader(index) => {
                 // While a change is half done, one that is to lose its vote by it may win.
                 let all: Nodes = self.configs.iter().flatten().copied().collect();
                 let alive: Vec<_> = all.into_iter().filter(|id| self.lives(id)).collect();
@@ -443,8 +443,8 @@ impl World {
                     self.leader = alive[index % alive.len()];
                 }
             }
-            Turn::Pass(seconds) => self.pass(u64::from(seconds)),
-            Turn::Plan { deaf_to, outcome } => {
+            Disturbance::Pass(seconds) => self.pass(u64::from(seconds)),
+            Disturbance::Plan { deaf_to, outcome } => {
                 if !self.elect(0) {
                     return;
                 }
@@ -532,7 +532,7 @@ impl World {
     }
 }
 
-fn turns() -> impl Strategy<Value = Vec<Turn>> {
+fn turns() -> impl Strategy<Value = Vec<Disturbance>> {
     let outcome = prop_oneof![
         4 => Just(Outcome::Done),
         1 => Just(Outcome::Lost),
@@ -541,13 +541,13 @@ fn turns() -> impl Strategy<Value = Vec<Turn>> {
     let deaf_to = prop::collection::vec((0..12usize, prop_oneof![Just(2u8), Just(12u8)]), 0..3);
     let deaf_to = prop_oneof![3 => Just(Vec::new()), 1 => deaf_to];
     let turn = prop_oneof![
-        4 => (0..4u8, 0..5u8).prop_map(|(zone, host)| Turn::Join { zone, host }),
-        2 => (0..12usize).prop_map(Turn::Crash),
-        1 => (0..12usize).prop_map(Turn::Recover),
-        1 => (0..12usize).prop_map(Turn::Leave),
-        1 => (0..12usize).prop_map(Turn::ChangeLeader),
-        3 => (1..15u8).prop_map(Turn::Pass),
-        12 => (deaf_to, outcome).prop_map(|(deaf_to, outcome)| Turn::Plan { deaf_to, outcome }),
+        4 => (0..4u8, 0..5u8).prop_map(|(zone, host)| Disturbance::Join { zone, host }),
+        2 => (0..12usize).prop_map(Disturbance::Crash),
+        1 => (0..12usize).prop_map(Disturbance::Recover),
+        1 => (0..12usize).prop_map(Disturbance::Leave),
+        1 => (0..12usize).prop_map(Disturbance::ChangeLeader),
+        3 => (1..15u8).prop_map(Disturbance::Pass),
+        12 => (deaf_to, outcome).prop_map(|(deaf_to, outcome)| Disturbance::Plan { deaf_to, outcome }),
     ];
     prop::collection::vec(turn, 0..60)
 }
@@ -571,21 +571,21 @@ proptest! {
 /// In the middle of a change, the one wins that the change takes the vote from.
 #[test]
 fn no_leader_is_left_without_a_vote() {
-    let plan = |outcome| Turn::Plan { deaf_to: Vec::new(), outcome };
-    let join = || Turn::Join { zone: 0, host: 0 };
+    let plan = |outcome| Disturbance::Plan { deaf_to: Vec::new(), outcome };
+    let join = || Disturbance::Join { zone: 0, host: 0 };
     let mut world = World::new(3);
     (0..7).for_each(|_| world.turn(join()));
     for turn in [
         plan(Outcome::Done),
-        Turn::Crash(3),
+        Disturbance::Crash(3),
         plan(Outcome::Done),
         join(),
-        Turn::Leave(9),
-        Turn::ChangeLeader(1),
-        Turn::Crash(3),
+        Disturbance::Leave(9),
+        Disturbance::ChangeLeader(1),
+        Disturbance::Crash(3),
         plan(Outcome::Done),
         plan(Outcome::Half),
-        Turn::ChangeLeader(0),
+        Disturbance::ChangeLeader(0),
         plan(Outcome::Done),
     ] {
         world.turn(turn);
