@@ -47,9 +47,9 @@ async fn start_as(network: &MemoryNetwork, number: u8, node: NodeId, secret: u8)
         Transport::start(transport::Config::default(), credentials, identity, parts).await.unwrap();
 
     let purpose = Purpose { class: Class::Gossip, group: GroupId(0), formation: FormationId::NONE };
-    let lanes = transport.lanes(purpose);
+    let queues = transport.send_queues(purpose);
     let wire = Wire::new(move |to, message| {
-        lanes.push(to, message);
+        queues.push(to, message);
     });
     let own = Own { cluster, node, generation: 1, address };
     let facts = Facts::new(&name, address, State::Joining);

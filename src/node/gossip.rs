@@ -13,10 +13,10 @@ const PURPOSE: Purpose =
 
 /// Makes the way out for gossip.
 pub(super) fn wire(transport: &Transport) -> Wire {
-    let lanes = transport.lanes(PURPOSE);
+    let queues = transport.send_queues(PURPOSE);
     Wire::new(move |to, message| {
         // What does not fit is dropped.
-        let _dropped = lanes.push(to, message);
+        let _dropped = queues.push(to, message);
     })
 }
 

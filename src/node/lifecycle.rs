@@ -63,7 +63,7 @@ impl Node {
             self.settle().await;
             self.enter(Phase::Leaving);
             // Clients that look for a node are sent to others from here on.
-            self.tell_door(None).await;
+            self.advertise_redis_endpoint(None).await;
             self.0.consensus.hand_over().await;
         })
     }

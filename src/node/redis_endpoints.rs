@@ -22,7 +22,7 @@ const TOLD_MAX: Duration = Duration::from_secs(1);
 
 /// The Redis door of a node that serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Door {
+pub struct RedisEndpoint {
     /// Whose it is.
     pub node: NodeId,
     /// Whether it is the door of the node that was asked.
@@ -59,7 +59,7 @@ impl Node {
         serving(self.0.id, &sessions, &gone, &self.0.membership.view())
     }
 
-    /// As [`Node::doors`], once gossip has told of every node with an open session, which takes a moment after its start; without
+    /// As [`Node::redis_endpoints`], once gossip has told of every node with an open session, which takes a moment after its start; without
     /// those that are not told of within a second.
     ///
     /// # Cancel safety
@@ -68,7 +68,7 @@ impl Node {
     pub async fn all_doors(&self) -> Vec<Door> {
         let told = self.until(|node| node.knows_all().then_some(()));
         let _late = timeout(TOLD_MAX, told).await;
-        self.doors()
+        self.redis_endpoints()
     }
 
     fn knows_all(&self) -> bool {
@@ -115,15 +115,39 @@ impl Node {
     }
 }
 
+/// The earlier names of these methods.
+impl Node {
+    /// See [`Node::advertise_redis_endpoint`].
+    pub async fn tell_door(&self, address: Option<SocketAddr>) {
+        self.advertise_redis_endpoint(address).await;
+    }
+
+    /// See [`Node::redis_endpoints`].
+    #[must_use]
+    pub fn doors(&self) -> Vec<RedisEndpoint> {
+        self.redis_endpoints()
+    }
+
+    /// See [`Node::all_redis_endpoints`].
+    pub async fn all_doors(&self) -> Vec<RedisEndpoint> {
+        self.all_redis_endpoints().await
+    }
+
+    /// See [`Node::redis_endpoints_other_than`].
+    pub async fn doors_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
+        self.redis_endpoints_other_than(known).await
+    }
+}
+
 /// The doors of the nodes with an open session, the oldest session first, without those that are gone or going.
 fn serving(
     own: NodeId,
     sessions: &SessionPeers,
     gone: &BTreeSet<NodeId>,
     view: &View,
-) -> Vec<Door> {
+) -> Vec<RedisEndpoint> {
     let own_ip = view.get(&own).map(|member| member.facts.address.ip());
-    let door = |member: &Member| {
+    let endpoint = |member: &Member| {
         let facts = &member.facts;
         let address = facts.resp?;
         // Clients of this machine reach a loopback address only if the other node runs here, too.
@@ -131,10 +155,10 @@ fn serving(
         let serves = member.alive && facts.state == State::Ready;
         let is_own = member.id == own;
         let is_fit = serves && (is_here || !address.ip().is_loopback());
-        is_fit.then_some(Door { node: member.id, is_own, address, cluster: facts.address })
+        is_fit.then_some(RedisEndpoint { node: member.id, is_own, address, cluster: facts.address })
     };
     let nodes = sessions.values().map(|peer| peer.node).filter(|node| !gone.contains(node));
-    nodes.filter_map(|node| door(view.get(&node)?)).collect()
+    nodes.filter_map(|node| endpoint(view.get(&node)?)).collect()
 }
 
 #[cfg(test)]
@@ -162,9 +186,9 @@ mod tests {
         let sessions = ages.iter().map(peer).zip(1..).map(|(peer, age)| (SessionId(age), peer));
         let view = members.iter().map(|member| (member.id, member.clone())).collect();
         let gone = gone.iter().map(|number| id(*number)).collect();
-        let doors = serving(id(own), &sessions.collect(), &gone, &view);
-        assert!(doors.iter().all(|door| door.is_own == (door.node == id(own))));
-        doors.iter().map(|door| door.address.port()).collect()
+        let endpoints = serving(id(own), &sessions.collect(), &gone, &view);
+        assert!(endpoints.iter().all(|endpoint| endpoint.is_own == (endpoint.node == id(own))));
+        endpoints.iter().map(|endpoint| endpoint.address.port()).collect()
     }
 
     #[test]
@@ -178,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn nodes_that_are_dead_leave_or_have_no_door_are_left_out() {
+    fn nodes_that_are_dead_leave_or_have_no_redis_port_are_left_out() {
         let mut members: Vec<_> =
             (1..=5).map(|n| member(n, "127.0.0.1:7", Some(&format!("127.0.0.1:{n}")))).collect();
         members[0].alive = false;
@@ -188,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn a_loopback_door_of_another_machine_is_left_out() {
+    fn a_loopback_port_of_another_machine_is_left_out() {
         let members = [
             member(1, "10.0.0.1:7", Some("127.0.0.1:1")),
             member(2, "10.0.0.2:7", Some("127.0.0.1:2")),

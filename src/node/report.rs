@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use super::lifecycle::Phase;
 use super::status::{
-    ClusterStatus, FollowStatus, LaneStatus, ManagerStatus, MemberStatus, MessagesStatus,
-    NodeStatus, RaftStatus, Role, State, Status, SubscribersStatus,
+    ClusterStatus, FollowStatus, ManagerStatus, MemberStatus, MessagesStatus, NodeStatus,
+    PeerStreamStatus, RaftStatus, Role, State, Status, SubscribersStatus,
 };
 use super::{Error, Node};
 use crate::command::settings::Setting;
@@ -31,9 +31,9 @@ fn follow(raft: &consensus::Status) -> FollowStatus {
 }
 
 /// What the lanes to and from one node have carried.
-fn lane(report: &pubsub::LaneReport) -> LaneStatus {
+fn peer_stream(report: &pubsub::PeerStreamReport) -> PeerStreamStatus {
     let unreliable = report.unreliable;
-    LaneStatus {
+    PeerStreamStatus {
         peer: report.peer,
         up: report.is_up,
         queued_bytes: report.queued_bytes,
@@ -110,7 +110,7 @@ impl Node {
             follow: follow(&raft),
             voters: raft.voters.clone(),
             members: self.members(&raft),
-            lanes: self.pubsub().lane_report().iter().map(lane).collect(),
+            lanes: self.pubsub().peer_stream_report().iter().map(peer_stream).collect(),
             subscribers: subscribers(&self.pubsub().subscribers_report()),
             sessions: raft.sessions as u64,
             bound: raft.bound.values().map(|count| *count as u64).sum(),

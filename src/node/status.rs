@@ -29,7 +29,7 @@ pub struct Status {
     /// All nodes that this one knows of, itself too, in the order of their ids.
     pub members: Vec<MemberStatus>,
     /// The lanes on which messages go to and come from each other node, in the order of their ids.
-    pub lanes: Vec<LaneStatus>,
+    pub lanes: Vec<PeerStreamStatus>,
     /// Who listens to messages on this node, what waits for them and what they lost.
     pub subscribers: SubscribersStatus,
     /// How many processes have an open session in the replicated state.
@@ -194,7 +194,7 @@ pub struct FollowStatus {
 
 /// The two lanes of messages between this node and one other, since the lane to it began.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub struct LaneStatus {
+pub struct PeerStreamStatus {
     /// The other node.
     #[serde(serialize_with = "text")]
     pub peer: NodeId,
@@ -233,6 +233,9 @@ pub struct LaneStatus {
     /// How many from it came behind a newer one of their channel, and were dropped.
     pub unreliable_stale: u64,
 }
+
+/// The earlier name of [`PeerStreamStatus`].
+pub use self::PeerStreamStatus as LaneStatus;
 
 /// The subscribers of one node all together: Redis clients that have subscribed, and those of the program.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]

@@ -14,7 +14,7 @@ use tokio::sync::{oneshot, watch};
 use super::interest::effect::WayBack;
 use super::interest::{self, Interest, Ticket};
 use super::peers::arrivals::Arrivals;
-use super::peers::peer_stream::{Links, PeerLane};
+use super::peers::peer_stream::{Links, PeerStream};
 use super::peers::wire::Answer;
 use super::queries::gather::Gather;
 use super::queries::tally::Tally;
@@ -51,7 +51,7 @@ pub(super) struct Listener {
 pub(super) struct State {
     pub(super) table: Table<Listener>,
     pub(super) interest: Interest,
-    pub(super) lanes: BTreeMap<NodeId, PeerLane>,
+    pub(super) peer_streams: BTreeMap<NodeId, PeerStream>,
     pub(super) arrivals: Arrivals,
     /// How each publisher whose stream is heard is answered.
     pub(super) ways_back: BTreeMap<NodeId, Arc<WayBack>>,
@@ -76,7 +76,7 @@ impl Hub {
         let state = State {
             table: Table::new(Limits::of(&config)),
             interest: Interest::new(interest::Limits::of(&config)),
-            lanes: BTreeMap::new(),
+            peer_streams: BTreeMap::new(),
             arrivals: Arrivals::default(),
             ways_back: BTreeMap::new(),
             waiting: BTreeMap::new(),
@@ -116,7 +116,7 @@ impl Hub {
         let mut state = self.state();
         state.is_stopped = true;
         state.table.all().for_each(|listener| listener.queue.close());
-        state.lanes.values().for_each(PeerLane::finish);
+        state.peer_streams.values().for_each(PeerStream::finish);
         state.stop_requests();
         state.waiting.clear();
         drop(state);

@@ -40,10 +40,12 @@ pub use self::datagram::{UNRELIABLE_MAX, UnreliableReport};
 pub use self::error::Error;
 use self::hub::Hub;
 pub use self::message::{Cause, Delivery, Draft, Kind, Lost, Message};
-use self::peers::peer_stream::{Links, PeerLane};
+use self::peers::peer_stream::{Links, PeerStream};
 pub(crate) use self::queries::count::Counts;
 pub use self::queries::reach::Reach;
-pub use self::report::{LaneReport, SlowSubscriber, SubscribersReport};
+/// The earlier name of [`PeerStreamReport`].
+pub use self::report::PeerStreamReport as LaneReport;
+pub use self::report::{PeerStreamReport, SlowSubscriber, SubscribersReport};
 pub use self::requests::{Request, RequestError, Responder, Unit};
 pub use self::subscribers::causal::Positions;
 use self::subscribers::causal::Stateless;
@@ -275,8 +277,14 @@ impl PubSub {
 
     /// Reports on the lanes, by peer.
     #[must_use]
-    pub fn lane_report(&self) -> Vec<LaneReport> {
+    pub fn peer_stream_report(&self) -> Vec<PeerStreamReport> {
         self.hub().state().report()
+    }
+
+    /// The earlier name of [`PubSub::peer_stream_report`].
+    #[must_use]
+    pub fn lane_report(&self) -> Vec<PeerStreamReport> {
+        self.peer_stream_report()
     }
 
     /// Reports on the subscribers of this node. Cost: O(subscribers).
@@ -302,8 +310,13 @@ impl PubSub {
     /// what waits in them.
     pub async fn stop(&self) {
         self.hub().stop();
-        let tasks: Vec<_> =
-            self.hub().state().lanes.values_mut().filter_map(PeerLane::take_task).collect();
+        let tasks: Vec<_> = self
+            .hub()
+            .state()
+            .peer_streams
+            .values_mut()
+            .filter_map(PeerStream::take_task)
+            .collect();
         let deadline = Instant::now() + STOP_MAX;
         for task in tasks {
             // A lane that takes longer is not waited for.

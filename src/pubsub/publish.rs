@@ -32,24 +32,24 @@ impl State {
         id: u64,
         run: &[Post<'_>],
     ) -> Gathered<Tally> {
-        let Self { interest, lanes, traffic, logged, .. } = self;
+        let Self { interest, peer_streams, traffic, logged, .. } = self;
         traffic.published += run.len() as u64;
         // In the order of the lanes, and no others are there.
         let mut pruners = interest.pruners(kind, channel);
         let (mut frames, mut open, mut is_whole) = (None, Vec::new(), true);
-        for (peer, lane) in lanes {
+        for (peer, peer_stream) in peer_streams {
             if let [first, rest @ ..] = pruners
                 && first == peer
             {
                 pruners = rest;
-                lane.withheld += run.len() as u64;
+                peer_stream.withheld += run.len() as u64;
                 continue;
             }
             let messages = run.iter().map(|post| (post.position, &post.payload[..]));
             let frames = frames.get_or_insert_with(|| wire::messages(kind, id, channel, messages));
-            lane.stay_behind(*logged);
-            let queued = lane.outbox.push_messages(frames);
-            let asked = if id != 0 && lane.is_answering() { queued } else { 0 };
+            peer_stream.stay_behind(*logged);
+            let queued = peer_stream.outbox.push_messages(frames);
+            let asked = if id != 0 && peer_stream.is_answering() { queued } else { 0 };
             if asked > 0 {
                 open.push((*peer, 0..asked));
             }

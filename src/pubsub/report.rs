@@ -15,7 +15,7 @@ use crate::ids::NodeId;
 
 /// The two lanes between this node and one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct LaneReport {
+pub struct PeerStreamReport {
     /// The peer.
     pub peer: NodeId,
     /// Where this node dials it.
@@ -128,30 +128,30 @@ impl Hub {
 
 impl State {
     /// Reports on every lane, by peer.
-    pub(super) fn report(&self) -> Vec<LaneReport> {
-        let report = |(peer, lane): (&NodeId, &super::peers::peer_stream::PeerLane)| {
-            let fill = lane.outbox.fill();
+    pub(super) fn report(&self) -> Vec<PeerStreamReport> {
+        let report = |(peer, peer_stream): (&NodeId, &super::peers::peer_stream::PeerStream)| {
+            let fill = peer_stream.outbox.fill();
             let tally = self.interest.tally(*peer);
             let arrival = self.arrivals.get(*peer);
-            LaneReport {
+            PeerStreamReport {
                 peer: *peer,
-                address: lane.address,
-                is_up: lane.is_up,
+                address: peer_stream.address,
+                is_up: peer_stream.is_up,
                 queued: fill.frames,
                 queued_bytes: fill.bytes,
                 dropped: fill.dropped,
                 sent: fill.sent,
                 sent_bytes: fill.sent_bytes,
-                withheld: lane.withheld,
+                withheld: peer_stream.withheld,
                 prunes_held: tally.held,
                 prunes_made: tally.made,
                 grafts: tally.grafts,
-                reconnects: lane.streams.saturating_sub(1),
+                reconnects: peer_stream.streams.saturating_sub(1),
                 received: arrival.map_or(0, |arrival| arrival.received),
                 missed: arrival.map_or(0, |arrival| arrival.missed),
-                unreliable: UnreliableReport::of(lane),
+                unreliable: UnreliableReport::of(peer_stream),
             }
         };
-        self.lanes.iter().map(report).collect()
+        self.peer_streams.iter().map(report).collect()
     }
 }

@@ -62,7 +62,9 @@ pub(crate) use self::hello::TERMS_SINCE;
 pub(crate) use self::links::Reached;
 pub use self::memory::{MemoryNetwork, Trace};
 pub use self::peer::{Class, Identity, Peer, Purpose, Remote};
-pub use self::send_queues::Lanes;
+pub use self::send_queues::SendQueues;
+/// The earlier name of [`SendQueues`].
+pub use self::send_queues::SendQueues as Lanes;
 use self::stream::Opening;
 pub(crate) use self::terms::Terms;
 use crate::ids::NodeId;
@@ -345,8 +347,14 @@ impl Transport {
 
     /// Gives lanes for messages that may be lost: pushed without waiting, dropped when a peer is slow or not there.
     #[must_use]
-    pub fn lanes(&self, purpose: Purpose) -> Lanes {
-        Lanes::new(Arc::clone(&self.0.0), purpose)
+    pub fn send_queues(&self, purpose: Purpose) -> SendQueues {
+        SendQueues::new(Arc::clone(&self.0.0), purpose)
+    }
+
+    /// The earlier name of [`Transport::send_queues`].
+    #[must_use]
+    pub fn lanes(&self, purpose: Purpose) -> SendQueues {
+        self.send_queues(purpose)
     }
 
     /// Tells about the links that this node has dialled and that are up, by address.

@@ -22,49 +22,49 @@ use super::stream::Opening;
 use super::{Error, Peer, Purpose, Shared};
 
 /// How many messages wait for one peer.
-const LANE_MAX: usize = 64;
+const QUEUE_MAX: usize = 64;
 /// How many peers have a lane at once.
-const LANES_MAX: usize = 4_096;
+const QUEUES_MAX: usize = 4_096;
 /// For how long messages to a peer that could not be reached are dropped.
 const PAUSE_UNREACHABLE: Duration = Duration::from_millis(500);
 /// For how long messages to a peer that refused are dropped; only an operator can change its mind.
 const PAUSE_REFUSED: Duration = Duration::from_secs(5);
 
 /// Lanes for one purpose, one to each peer that something was pushed to. They end with the transport.
-pub struct Lanes {
+pub struct SendQueues {
     shared: Arc<Shared>,
     purpose: Purpose,
-    lanes: Mutex<BTreeMap<SocketAddr, mpsc::Sender<Bytes>>>,
+    queues: Mutex<BTreeMap<SocketAddr, mpsc::Sender<Bytes>>>,
 }
 
-impl fmt::Debug for Lanes {
+impl fmt::Debug for SendQueues {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lanes").field("purpose", &self.purpose).finish_non_exhaustive()
+        f.debug_struct("SendQueues").field("purpose", &self.purpose).finish_non_exhaustive()
     }
 }
 
-impl Lanes {
+impl SendQueues {
     pub(super) fn new(shared: Arc<Shared>, purpose: Purpose) -> Self {
-        Self { shared, purpose, lanes: Mutex::default() }
+        Self { shared, purpose, queues: Mutex::default() }
     }
 
     /// Sends a message to whoever is at `to`, if that can be done; tells whether it was taken or dropped at once.
     pub fn push(&self, to: SocketAddr, message: Bytes) -> bool {
-        let mut lanes = self.lanes.lock();
-        if let Some(lane) = lanes.get(&to)
-            && !lane.is_closed()
+        let mut queues = self.queues.lock();
+        if let Some(queue) = queues.get(&to)
+            && !queue.is_closed()
         {
-            return lane.try_send(message).is_ok();
+            return queue.try_send(message).is_ok();
         }
-        if lanes.len() >= LANES_MAX {
-            lanes.retain(|_, lane| !lane.is_closed());
+        if queues.len() >= QUEUES_MAX {
+            queues.retain(|_, queue| !queue.is_closed());
         }
-        if lanes.len() >= LANES_MAX {
+        if queues.len() >= QUEUES_MAX {
             return false;
         }
-        let (lane, waiting) = mpsc::channel(LANE_MAX);
-        let is_taken = lane.try_send(message).is_ok();
-        lanes.insert(to, lane);
+        let (queue, waiting) = mpsc::channel(QUEUE_MAX);
+        let is_taken = queue.try_send(message).is_ok();
+        queues.insert(to, queue);
         tokio::spawn(run(Arc::clone(&self.shared), self.purpose, to, waiting));
         is_taken
     }
@@ -97,7 +97,7 @@ async fn write(mut sender: FrameSender, waiting: &mut mpsc::Receiver<Bytes>) {
     loop {
         tokio::select! {
             biased;
-            count = waiting.recv_many(&mut messages, LANE_MAX) => {
+            count = waiting.recv_many(&mut messages, QUEUE_MAX) => {
                 if count == 0 || sender.send_all(&mut messages).await.is_err() {
                     return;
                 }

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use crate::node::meter::CLASSES;
 use crate::node::status::{
-    LaneStatus, MessagesStatus, RequestsStatus, Role, State, Status, SubscribersStatus,
+    MessagesStatus, PeerStreamStatus, RequestsStatus, Role, State, Status, SubscribersStatus,
 };
 use crate::node::system;
 
@@ -155,7 +155,7 @@ fn process(out: &mut String) {
 }
 
 /// A metric of each peer stream: kind, name, help and getter.
-type Column = (&'static str, &'static str, &'static str, fn(&LaneStatus) -> u64);
+type Column = (&'static str, &'static str, &'static str, fn(&PeerStreamStatus) -> u64);
 
 const LANES: [Column; 17] = [
     ("gauge", "quorate_lane_up", "1 if the message stream to the peer is up, else 0.", |lane| {
@@ -243,7 +243,7 @@ const LANES: [Column; 17] = [
 ];
 
 /// Writes one sample for each peer under the name of each metric.
-fn lanes(out: &mut String, lanes: &[LaneStatus]) {
+fn lanes(out: &mut String, lanes: &[PeerStreamStatus]) {
     for (kind, name, help, value) in LANES {
         head(out, kind, name, help);
         for lane in lanes {

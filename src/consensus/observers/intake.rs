@@ -63,12 +63,12 @@ impl Drop for EngineInput {
 pub(crate) struct Intake<'a> {
     shared: &'a Replica,
     begun: &'a mut Option<Begin>,
-    lane: Option<EngineInput>,
+    input: Option<EngineInput>,
 }
 
 impl<'a> Intake<'a> {
     pub(crate) const fn new(shared: &'a Replica, begun: &'a mut Option<Begin>) -> Self {
-        Self { shared, begun, lane: None }
+        Self { shared, begun, input: None }
     }
 
     /// The last index of a frame, and the leader's stamp on that entry.
@@ -88,10 +88,10 @@ impl<'a> Intake<'a> {
     /// # Cancel safety
     /// Safe.
     pub(crate) async fn failed(&mut self) -> String {
-        match &mut self.lane {
-            Some(lane) => {
-                let why = (&mut lane.drain).await;
-                self.lane = None;
+        match &mut self.input {
+            Some(input) => {
+                let why = (&mut input.drain).await;
+                self.input = None;
                 why.unwrap_or_else(|_| "the engine has stopped".to_owned())
             }
             None => std::future::pending().await,
@@ -114,8 +114,8 @@ impl<'a> Intake<'a> {
         }
         let shared = self.shared;
         shared.check_entries(&request)?;
-        let lane = self.lane.get_or_insert_with(|| open(shared));
-        let Some(outbox) = &lane.outbox else {
+        let input = self.input.get_or_insert_with(|| open(shared));
+        let Some(outbox) = &input.outbox else {
             return Err("the way into the engine is closed".to_owned());
         };
         // When the lane has ended, it says why by its own end.
@@ -204,10 +204,10 @@ impl<'a> Intake<'a> {
 
     /// Waits until the engine has taken all entries that came.
     pub(crate) async fn close(&mut self) {
-        if let Some(mut lane) = self.lane.take() {
-            lane.outbox = None;
+        if let Some(mut input) = self.input.take() {
+            input.outbox = None;
             // One that does not end in time is ended.
-            let _late = timeout(CLOSE_MAX, &mut lane.drain).await;
+            let _late = timeout(CLOSE_MAX, &mut input.drain).await;
         }
     }
 }

@@ -301,7 +301,7 @@ impl Calls for Called<'_> {
             return self.publish(message, words);
         }
         if spec.parse.is_none() {
-            return Ok(self.call_door(spec, words));
+            return Ok(self.call_port_command(spec, words));
         }
         if let Err(error) = Command::check_keys(words, self.limits.key_max) {
             return Ok(error.into());
@@ -390,7 +390,7 @@ impl Called<'_> {
     }
 
     /// Executes what is no command on the keyspace, as far as scripts may.
-    fn call_door(&mut self, spec: &Spec, words: &[Bytes]) -> Reply {
+    fn call_port_command(&mut self, spec: &Spec, words: &[Bytes]) -> Reply {
         match (spec.name, words) {
             ("ping", [_]) => Reply::Text("PONG".to_owned()),
             ("ping" | "echo", [_, text]) => Reply::Bulk(text.clone()),

@@ -22,7 +22,7 @@ pub(crate) struct Deletions {
     /// The last revision of each hash in `order`.
     latest: BTreeMap<u64, u64>,
     /// The revision of the youngest deletion that was forgotten.
-    floor: u64,
+    forgotten_up_to: u64,
 }
 
 /// What a snapshot keeps of them: the floor and the order; the rest follows from it.
@@ -31,14 +31,14 @@ struct StoredDeletions(u64, VecDeque<(u64, u64)>);
 
 impl From<Deletions> for StoredDeletions {
     fn from(deletions: Deletions) -> Self {
-        Self(deletions.floor, deletions.order)
+        Self(deletions.forgotten_up_to, deletions.order)
     }
 }
 
 impl From<StoredDeletions> for Deletions {
-    fn from(StoredDeletions(floor, order): StoredDeletions) -> Self {
+    fn from(StoredDeletions(forgotten_up_to, order): StoredDeletions) -> Self {
         let latest = order.iter().copied().collect();
-        Self { order, latest, floor }
+        Self { order, latest, forgotten_up_to }
     }
 }
 
@@ -51,7 +51,7 @@ impl Deletions {
         if self.order.len() > REMEMBERED
             && let Some((hash, revision)) = self.order.pop_front()
         {
-            self.floor = revision;
+            self.forgotten_up_to = revision;
             if self.latest.get(&hash) == Some(&revision) {
                 self.latest.remove(&hash);
             }
@@ -60,12 +60,12 @@ impl Deletions {
 
     /// Notes that any key of any database may have gone at `revision`.
     pub(crate) fn note_all(&mut self, revision: u64) {
-        *self = Self { floor: revision, ..Self::default() };
+        *self = Self { forgotten_up_to: revision, ..Self::default() };
     }
 
     /// Tells whether the key may have been deleted after `revision`.
     pub(crate) fn may_be_since(&self, database: u8, key: &[u8], revision: u64) -> bool {
-        revision < self.floor
+        revision < self.forgotten_up_to
             || self.latest.get(&mix(database, key)).is_some_and(|at| *at > revision)
     }
 }

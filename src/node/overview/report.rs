@@ -7,7 +7,8 @@ use serde::Serialize;
 
 use super::history::{Entry, Kind};
 use crate::node::status::{
-    LaneStatus, ManagerStatus, MessagesStatus, RaftStatus, RequestsStatus, State, SubscribersStatus,
+    ManagerStatus, MessagesStatus, PeerStreamStatus, RaftStatus, RequestsStatus, State,
+    SubscribersStatus,
 };
 use crate::node::{Node, system};
 
@@ -69,10 +70,16 @@ struct Link {
 }
 
 impl Link {
-    fn in_trouble(lane: &LaneStatus) -> Option<Self> {
-        let LaneStatus { up, queued_bytes, dropped, missed, .. } = *lane;
+    fn in_trouble(peer_stream: &PeerStreamStatus) -> Option<Self> {
+        let PeerStreamStatus { up, queued_bytes, dropped, missed, .. } = *peer_stream;
         let is_well = up && dropped == 0 && missed == 0;
-        (!is_well).then(|| Self { peer: lane.peer.to_string(), up, queued_bytes, dropped, missed })
+        (!is_well).then(|| Self {
+            peer: peer_stream.peer.to_string(),
+            up,
+            queued_bytes,
+            dropped,
+            missed,
+        })
     }
 }
 

@@ -21,7 +21,7 @@ pub(super) use self::track::Track;
 use self::wire::Source;
 pub use self::wire::UNRELIABLE_MAX;
 use super::hub::{Hub, State};
-use super::peers::peer_stream::PeerLane;
+use super::peers::peer_stream::PeerStream;
 use super::subscribers::deliver::Post;
 use super::{Error, Kind};
 use crate::transport::{Class, Datagram, Datagrams, Peer};
@@ -55,10 +55,10 @@ pub struct UnreliableReport {
 }
 
 impl UnreliableReport {
-    pub(super) fn of(lane: &PeerLane) -> Self {
-        let Sent { next, unsent } = &*lane.datagrams;
+    pub(super) fn of(peer_stream: &PeerStream) -> Self {
+        let Sent { next, unsent } = &*peer_stream.datagrams;
         let unsent = unsent.load(Ordering::Relaxed);
-        let counts = lane.track.counts;
+        let counts = peer_stream.track.counts;
         Self {
             sent: next.load(Ordering::Relaxed).saturating_sub(unsent),
             unsent,
@@ -73,7 +73,7 @@ impl UnreliableReport {
 /// Where one message goes.
 struct Target {
     peer: Peer,
-    lane: u64,
+    peer_stream: u64,
     sent: Arc<Sent>,
 }
 
@@ -101,8 +101,8 @@ impl Hub {
         let reached = state.deliver(kind, post);
         drop(state);
         let Some(links) = &self.links else { return Ok(reached) };
-        for Target { peer, lane, sent } in targets {
-            let source = Source { generation: links.generation, lane };
+        for Target { peer, peer_stream, sent } in targets {
+            let source = Source { generation: links.generation, peer_stream };
             let number = sent.next.fetch_add(1, Ordering::Relaxed);
             let body = wire::encode(source, number, position, kind, channel, &payload);
             if let Err(error) = links.transport.datagram(&peer, Class::Publish, body) {
@@ -137,28 +137,28 @@ impl State {
     fn targets(&mut self, kind: Kind, channel: &[u8]) -> Vec<Target> {
         let pruners = self.interest.pruners(kind, channel);
         let is_pruner = |id: &crate::ids::NodeId| pruners.binary_search(id).is_ok();
-        for (_, lane) in self.lanes.iter_mut().filter(|(id, _)| is_pruner(id)) {
-            lane.withheld += 1;
+        for (_, peer_stream) in self.peer_streams.iter_mut().filter(|(id, _)| is_pruner(id)) {
+            peer_stream.withheld += 1;
         }
-        let target = |(id, lane): (&crate::ids::NodeId, &PeerLane)| Target {
-            peer: Peer { id: Some(*id), address: lane.address },
-            lane: lane.number,
-            sent: Arc::clone(&lane.datagrams),
+        let target = |(id, peer_stream): (&crate::ids::NodeId, &PeerStream)| Target {
+            peer: Peer { id: Some(*id), address: peer_stream.address },
+            peer_stream: peer_stream.number,
+            sent: Arc::clone(&peer_stream.datagrams),
         };
-        self.lanes.iter().filter(|(id, _)| !is_pruner(id)).map(target).collect()
+        self.peer_streams.iter().filter(|(id, _)| !is_pruner(id)).map(target).collect()
     }
 
     /// Delivers what came from a peer, if nothing newer came before it.
     fn take_unreliable(&mut self, datagram: Datagram) {
         let Datagram { remote, class, body } = datagram;
         // What a node sends that this one does not know as a member cannot be put in order.
-        let Some(lane) = self.lanes.get_mut(&remote.id) else { return };
+        let Some(peer_stream) = self.peer_streams.get_mut(&remote.id) else { return };
         let message = Some(body).filter(|_| class == Class::Publish).and_then(wire::decode);
         let Some(message) = message else {
-            lane.track.counts.malformed += 1;
+            peer_stream.track.counts.malformed += 1;
             return;
         };
-        if lane.track.passes(&message) {
+        if peer_stream.track.passes(&message) {
             let wire::Unreliable { kind, channel, payload, position, .. } = message;
             let post = Post { channel: &channel, payload: &payload, position };
             if self.deliver(kind, post) == 0 {

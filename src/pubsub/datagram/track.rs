@@ -28,7 +28,7 @@ pub(crate) struct Track {
     channels: BTreeMap<u64, (Kind, Bytes)>,
     channels_max: usize,
     /// What is below and to a channel that is not remembered may be older than one that came.
-    floor: u64,
+    lowest: u64,
     pub(crate) counts: Counts,
 }
 
@@ -56,7 +56,7 @@ impl Track {
             newest: BTreeMap::new(),
             channels: BTreeMap::new(),
             channels_max,
-            floor: 0,
+            lowest: 0,
             counts: Counts::default(),
         }
     }
@@ -81,7 +81,7 @@ impl Track {
         }
         let key = (kind, channel.clone());
         let newest = self.newest.get(&key).copied();
-        if newest.map_or(number < self.floor, |newest| number <= newest) {
+        if newest.map_or(number < self.lowest, |newest| number <= newest) {
             self.counts.stale += 1;
             return false;
         }
@@ -109,7 +109,7 @@ impl Track {
 
     fn forget(&mut self, key: &(Kind, Bytes), number: u64) {
         self.newest.remove(key);
-        self.floor = self.floor.max(number.saturating_add(1));
+        self.lowest = self.lowest.max(number.saturating_add(1));
     }
 }
 
@@ -120,7 +120,7 @@ mod tests {
     use super::*;
 
     fn message(generation: u64, number: u64, channel: &str) -> Unreliable {
-        let source = Source { generation, lane: 1 };
+        let source = Source { generation, peer_stream: 1 };
         let (channel, payload) = (Bytes::from(channel.to_owned()), Bytes::new());
         Unreliable { source, number, position: 0, kind: Kind::Channel, channel, payload }
     }

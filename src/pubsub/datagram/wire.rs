@@ -25,7 +25,7 @@ const _: () = assert!(HEADER + UNRELIABLE_MAX <= DATAGRAM_MAX);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Source {
     pub(crate) generation: u64,
-    pub(crate) lane: u64,
+    pub(crate) peer_stream: u64,
 }
 
 /// A message on its way to another node, which may not get there.
@@ -52,7 +52,7 @@ pub(super) fn encode(
 ) -> BytesMut {
     let mut bytes = BytesMut::with_capacity(HEADER + channel.len() + payload.len() + 1);
     bytes.put_u64(source.generation);
-    bytes.put_u64(source.lane);
+    bytes.put_u64(source.peer_stream);
     bytes.put_u64(number);
     bytes.put_u64(position);
     bytes.put_u8(if kind == Kind::Sharded { SHARDED } else { CHANNEL });
@@ -64,7 +64,8 @@ pub(super) fn encode(
 
 /// Decodes a message; none when no node of this version sends such bytes.
 pub(super) fn decode(mut bytes: Bytes) -> Option<Unreliable> {
-    let source = Source { generation: bytes.try_get_u64().ok()?, lane: bytes.try_get_u64().ok()? };
+    let source =
+        Source { generation: bytes.try_get_u64().ok()?, peer_stream: bytes.try_get_u64().ok()? };
     let (number, position) = (bytes.try_get_u64().ok()?, bytes.try_get_u64().ok()?);
     let kind = match bytes.try_get_u8().ok()? {
         CHANNEL => Kind::Channel,
@@ -87,7 +88,7 @@ mod tests {
 
     #[test]
     fn format_is_golden() {
-        let source = Source { generation: 1, lane: 2 };
+        let source = Source { generation: 1, peer_stream: 2 };
         let bytes = encode(source, 3, 4, Kind::Sharded, b"ch", b"p").freeze();
         let golden = "00000000000000010000000000000002000000000000000300000000000000040100026368\
                       70";

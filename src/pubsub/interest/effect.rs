@@ -95,9 +95,9 @@ impl State {
     }
 
     fn acknowledge(&self, peer: NodeId, id: u64) -> Result<(), Fault> {
-        let lane = self.lanes.get(&peer).ok_or(Fault::NoRoom)?;
-        let control = Control::Grafted { attempt: lane.attempt, id };
-        if lane.outbox.push_urgent(&control) { Ok(()) } else { Err(Fault::NoRoom) }
+        let peer_stream = self.peer_streams.get(&peer).ok_or(Fault::NoRoom)?;
+        let control = Control::Grafted { attempt: peer_stream.attempt, id };
+        if peer_stream.outbox.push_urgent(&control) { Ok(()) } else { Err(Fault::NoRoom) }
     }
 
     fn graft(&self, publisher: NodeId, id: u64, names: Vec<Name>) {
@@ -146,7 +146,7 @@ impl State {
         self.ways_back.remove(&publisher);
         self.note(Event::Closed { publisher, is_clean });
         self.arrivals.close(publisher, stream, is_clean);
-        if !self.lanes.contains_key(&publisher) {
+        if !self.peer_streams.contains_key(&publisher) {
             self.forget(publisher);
         }
     }

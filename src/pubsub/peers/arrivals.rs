@@ -31,7 +31,7 @@ impl StreamId {
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Arrival {
     stream: StreamId,
-    lane: u64,
+    peer_stream: u64,
     is_open: bool,
     /// Whether its last stream has ended because nothing more is published there.
     is_clean: bool,
@@ -73,11 +73,12 @@ impl Arrivals {
         publisher: NodeId,
         hello: Hello,
     ) -> Result<(StreamId, Option<Gap>), End> {
-        let Hello { generation, attempt, lane, next } = hello;
+        let Hello { generation, attempt, peer_stream, next } = hello;
         let stream = StreamId { generation, attempt };
         let (received, missed) = (0, 0);
         let (is_open, is_clean) = (true, false);
-        let fresh = Arrival { stream, lane, is_open, is_clean, expected: next, received, missed };
+        let fresh =
+            Arrival { stream, peer_stream, is_open, is_clean, expected: next, received, missed };
         let is_late = next > 0;
         let Some(arrival) = self.0.get_mut(&publisher) else {
             self.0.insert(publisher, fresh);
@@ -86,7 +87,7 @@ impl Arrivals {
         if stream < arrival.stream {
             return Err(End::Superseded);
         }
-        let gap = if arrival.stream.generation == generation && arrival.lane == lane {
+        let gap = if arrival.stream.generation == generation && arrival.peer_stream == peer_stream {
             let gap = skip(arrival, next)?;
             *arrival = Arrival { stream, is_open, is_clean, ..*arrival };
             gap
@@ -164,8 +165,8 @@ fn skip(arrival: &mut Arrival, next: u64) -> Result<Option<Gap>, End> {
 mod tests {
     use super::*;
 
-    const fn hello(generation: u64, attempt: u64, lane: u64, next: u64) -> Hello {
-        Hello { generation, attempt, lane, next }
+    const fn hello(generation: u64, attempt: u64, peer_stream: u64, next: u64) -> Hello {
+        Hello { generation, attempt, peer_stream, next }
     }
 
     fn publisher() -> NodeId {
@@ -196,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn of_another_lane_or_another_start_nobody_knows_what_is_missing() {
+    fn losses_are_unknown_after_another_peer_stream_or_a_restart() {
         let mut arrivals = Arrivals::default();
         let open = |arrivals: &mut Arrivals, hello| arrivals.open(publisher(), hello).unwrap();
         assert_eq!(open(&mut arrivals, hello(1, 5, 1, 100)).1, Some(Gap::UNKNOWN));

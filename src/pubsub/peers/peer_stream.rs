@@ -44,7 +44,7 @@ pub(crate) struct Links {
 
 /// What the tables know about a lane.
 #[derive(Debug)]
-pub(crate) struct PeerLane {
+pub(crate) struct PeerStream {
     pub(crate) outbox: Arc<Outbox>,
     pub(crate) address: SocketAddr,
     /// Whether a stream is open.
@@ -70,7 +70,7 @@ pub(crate) struct PeerLane {
     task: Option<JoinHandle<()>>,
 }
 
-impl PeerLane {
+impl PeerStream {
     /// Keeps what is sent from now on behind the messages of the log up to `position`.
     pub(crate) fn stay_behind(&mut self, position: u64) {
         if self.behind != position && self.outbox.push_control(&Control::Behind { position }) {
@@ -115,17 +115,17 @@ impl Hub {
         if state.is_stopped || peer == links.node {
             return None;
         }
-        if let Some(lane) = state.lanes.get_mut(&peer) {
-            lane.address = address;
-            lane.is_confirmed |= is_confirmed;
-            return Some(Arc::clone(&lane.outbox));
+        if let Some(peer_stream) = state.peer_streams.get_mut(&peer) {
+            peer_stream.address = address;
+            peer_stream.is_confirmed |= is_confirmed;
+            return Some(Arc::clone(&peer_stream.outbox));
         }
         // What was published before this lane began is number 0, all of it.
         let first = u64::from(state.traffic.published > 0);
         let limit = self.config.outbox_max.as_u64();
         let outbox = Arc::new(Outbox::beginning_with(first, limit));
         let task = tokio::spawn(run(Arc::clone(self), peer, Arc::clone(&outbox)));
-        let lane = PeerLane {
+        let peer_stream = PeerStream {
             outbox: Arc::clone(&outbox),
             address,
             is_up: false,
@@ -141,7 +141,7 @@ impl Hub {
             track: datagram::Track::default(),
             task: Some(task),
         };
-        state.lanes.insert(peer, lane);
+        state.peer_streams.insert(peer, peer_stream);
         state.ask(requests::Event::Linked(peer));
         Some(outbox)
     }
@@ -154,9 +154,9 @@ impl Hub {
 
 impl State {
     fn unlink(&mut self, peer: NodeId) {
-        if let Some(lane) = self.lanes.remove(&peer) {
-            lane.outbox.discard();
-            if lane.is_confirmed && self.arrivals.get(peer).is_none() {
+        if let Some(peer_stream) = self.peer_streams.remove(&peer) {
+            peer_stream.outbox.discard();
+            if peer_stream.is_confirmed && self.arrivals.get(peer).is_none() {
                 // What it has published never had a way here.
                 self.tell_all(peer, Some(Gap::UNKNOWN));
             }
@@ -169,8 +169,8 @@ impl State {
 
     /// The process of a peer has ended; its link may take a while to show it.
     pub(crate) fn died(&mut self, peer: NodeId) {
-        if let Some(lane) = self.lanes.get_mut(&peer) {
-            lane.is_dead = true;
+        if let Some(peer_stream) = self.peer_streams.get_mut(&peer) {
+            peer_stream.is_dead = true;
         }
         self.lost(peer);
         self.ask(requests::Event::Unlinked(peer));
@@ -179,8 +179,8 @@ impl State {
     /// Peers have not answered in time. They are not waited for again until they answer something.
     pub(crate) fn silent(&mut self, peers: &BTreeSet<NodeId>) {
         for peer in peers {
-            if let Some(lane) = self.lanes.get_mut(peer) {
-                lane.is_silent = true;
+            if let Some(peer_stream) = self.peer_streams.get_mut(peer) {
+                peer_stream.is_silent = true;
             }
         }
     }
@@ -192,20 +192,23 @@ impl State {
     }
 
     /// Gives the lane that `outbox` belongs to, unless another one has taken its place.
-    fn lane(&mut self, peer: NodeId, outbox: &Arc<Outbox>) -> Option<&mut PeerLane> {
-        self.lanes.get_mut(&peer).filter(|lane| Arc::ptr_eq(&lane.outbox, outbox))
+    fn peer_stream(&mut self, peer: NodeId, outbox: &Arc<Outbox>) -> Option<&mut PeerStream> {
+        self.peer_streams
+            .get_mut(&peer)
+            .filter(|peer_stream| Arc::ptr_eq(&peer_stream.outbox, outbox))
     }
 
     /// A stream is open: gives the hello that it begins with.
     fn up(&mut self, peer: NodeId, outbox: &Arc<Outbox>, generation: u64) -> Option<Hello> {
         let attempt = self.next_number();
-        let lane = self.lane(peer, outbox)?;
-        lane.attempt = attempt;
-        lane.is_up = true;
-        lane.is_silent = false;
-        lane.is_dead = false;
-        lane.streams += 1;
-        let hello = Hello { generation, attempt, lane: lane.number, next: outbox.first() };
+        let peer_stream = self.peer_stream(peer, outbox)?;
+        peer_stream.attempt = attempt;
+        peer_stream.is_up = true;
+        peer_stream.is_silent = false;
+        peer_stream.is_dead = false;
+        peer_stream.streams += 1;
+        let hello =
+            Hello { generation, attempt, peer_stream: peer_stream.number, next: outbox.first() };
         self.note(Event::Unpruned(peer));
         self.ask(requests::Event::Up { peer, attempt });
         Some(hello)
@@ -213,9 +216,9 @@ impl State {
 
     /// The stream has ended, or none could be opened since `since`. Gives whether to dial again.
     fn down(&mut self, peer: NodeId, outbox: &Arc<Outbox>, since: Instant) -> bool {
-        let Some(lane) = self.lane(peer, outbox) else { return false };
-        lane.is_up = false;
-        let is_hopeless = !lane.is_confirmed && since.elapsed() >= UNCONFIRMED_MAX;
+        let Some(peer_stream) = self.peer_stream(peer, outbox) else { return false };
+        peer_stream.is_up = false;
+        let is_hopeless = !peer_stream.is_confirmed && since.elapsed() >= UNCONFIRMED_MAX;
         if is_hopeless {
             self.unlink(peer);
         } else {
@@ -273,7 +276,9 @@ struct Ended {
 async fn stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Result<(), Ended> {
     let down = |reason| Ended { was_up: false, reason };
     let Some(links) = &hub.links else { return Ok(()) };
-    let Some(address) = hub.state().lane(peer, outbox).map(|lane| lane.address) else {
+    let Some(address) =
+        hub.state().peer_stream(peer, outbox).map(|peer_stream| peer_stream.address)
+    else {
         return Ok(());
     };
     let target = Peer { id: Some(peer), address };
@@ -345,8 +350,8 @@ impl Hub {
     fn answered(&self, peer: NodeId, outbox: &Arc<Outbox>, control: Control) -> Result<(), Fault> {
         let limit = self.config.name_limit();
         let mut state = self.state();
-        let Some(lane) = state.lane(peer, outbox) else { return Ok(()) };
-        lane.is_silent = false;
+        let Some(peer_stream) = state.peer_stream(peer, outbox) else { return Ok(()) };
+        peer_stream.is_silent = false;
         match control {
             Control::Counts(counts) => state.counted(peer, &counts),
             Control::Answer { id, answer, is_last } => {

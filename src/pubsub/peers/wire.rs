@@ -99,7 +99,7 @@ pub(crate) struct Hello {
     /// Grows with every stream that the publisher opens.
     pub(crate) attempt: u64,
     /// Which lane this is. The numbers of messages go on from one stream to the next of the same lane.
-    pub(crate) lane: u64,
+    pub(crate) peer_stream: u64,
     /// The number of the first message that may come.
     pub(crate) next: u64,
 }
@@ -265,7 +265,7 @@ mod tests {
         let publication =
             Publication { kind: Kind::Sharded, count_id: 258, position: 3, channel, payload };
         check(Frame::Message(publication), "00010000000000000102000000000000000300000000");
-        let hello = Hello { generation: 300, attempt: 2, lane: 1, next: 7 };
+        let hello = Hello { generation: 300, attempt: 2, peer_stream: 1, next: 7 };
         check(Frame::Control(Control::Hello(hello)), "010100fb2c01020107");
         check(Frame::Control(Control::Run { first: 5 }), "01010105");
         check(Frame::Control(Control::Attach { id: 9 }), "01010209");

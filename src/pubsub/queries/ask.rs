@@ -111,12 +111,12 @@ impl Hub {
         let logged = matches!(question, Question::Receivers { .. }).then_some(state.logged);
         let query = Control::Query { id, question };
         let (mut asked, mut is_whole) = (BTreeSet::new(), true);
-        for (peer, lane) in &mut state.lanes {
-            if let Some(logged) = logged.filter(|_| lane.is_up) {
-                lane.stay_behind(logged);
+        for (peer, peer_stream) in &mut state.peer_streams {
+            if let Some(logged) = logged.filter(|_| peer_stream.is_up) {
+                peer_stream.stay_behind(logged);
             }
-            let is_asked = lane.is_up && lane.outbox.push_control(&query);
-            if is_asked && lane.is_answering() {
+            let is_asked = peer_stream.is_up && peer_stream.outbox.push_control(&query);
+            if is_asked && peer_stream.is_answering() {
                 asked.insert(*peer);
             } else {
                 is_whole = false;

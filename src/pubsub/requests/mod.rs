@@ -190,14 +190,14 @@ impl State {
                 Some(Event::Refused { place: ResponderSite::Here, id, refusal })
             }
             Action::Seek { peer, id, channel } => {
-                if let Some(lane) = self.lanes.get(&peer) {
+                if let Some(peer_stream) = self.peer_streams.get(&peer) {
                     // When the outbox is full, the peer counts as one that does not answer.
-                    let _full = lane.outbox.push_control(&Control::Seek { id, channel });
+                    let _full = peer_stream.outbox.push_control(&Control::Seek { id, channel });
                 }
                 None
             }
             Action::Send { peer, attempt, id, channel, payload } => {
-                let outbox = &self.lanes.get(&peer)?.outbox;
+                let outbox = &self.peer_streams.get(&peer)?.outbox;
                 let frame = frame::request(attempt, id, &channel, &payload);
                 if outbox.push_frame(frame) {
                     return None;

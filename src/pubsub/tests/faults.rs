@@ -63,7 +63,7 @@ async fn peer_that_never_answers_over_a_live_link_is_waited_for_once() {
     // It takes the lane and reads nothing from it.
     let (_transport, mut incoming) = silent(&network, 2).await;
     node.link(id(2), address(2));
-    let _lane = timeout(SOON, incoming.accept()).await.unwrap().unwrap();
+    let _peer_stream = timeout(SOON, incoming.accept()).await.unwrap().unwrap();
     until("the lane", || report(&node, 2).is_up).await;
     let asked: [fn(PubSub) -> BoxFuture<'static, ()>; 2] = [
         |node| Box::pin(async move { assert_eq!(count(&node, Kind::Channel, "c").await, 0) }),
@@ -120,7 +120,7 @@ async fn broken_link_ends_a_count_at_once() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lane_is_dialled_again_and_its_losses_are_counted() {
+async fn peer_stream_is_dialled_again_and_its_losses_are_counted() {
     let network = MemoryNetwork::new(13);
     let nodes = nodes(&network, 2).await;
     let subscriber = nodes[0].subscriber();
@@ -280,7 +280,7 @@ async fn slow_subscriber_is_told_and_dropped() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn attach_waits_for_the_members_lane() {
+async fn attach_waits_for_the_members_peer_stream() {
     let network = MemoryNetwork::new(15);
     let member = node(&network, 1).await;
     let joiner = node(&network, 2).await;
@@ -301,7 +301,7 @@ async fn attach_waits_for_the_members_lane() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lane_that_only_its_peer_asked_for_is_given_up() {
+async fn peer_stream_that_only_its_peer_asked_for_is_given_up() {
     let network = MemoryNetwork::new(16);
     let member = node(&network, 1).await;
     let joiner = node(&network, 2).await;
@@ -309,7 +309,7 @@ async fn lane_that_only_its_peer_asked_for_is_given_up() {
     assert!(report(&member, 2).is_up);
     network.remove(address(2));
     let gone = Instant::now();
-    until("the end of the lane", || member.lane_report().is_empty()).await;
+    until("the end of the lane", || member.peer_stream_report().is_empty()).await;
     assert!(gone.elapsed() > Duration::from_secs(10), "{:?}", gone.elapsed());
 }
 
@@ -321,7 +321,7 @@ async fn unlinked_peer_gets_nothing_more() {
     subscriber.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     nodes[1].unlink(id(1));
     assert_eq!(count(&nodes[1], Kind::Channel, "news").await, 0);
-    assert_eq!(nodes[1].lane_report(), []);
+    assert_eq!(nodes[1].peer_stream_report(), []);
     nodes[1].link(id(1), address(1));
     until("the lane", || report(&nodes[1], 1).is_up).await;
     assert_eq!(count(&nodes[1], Kind::Channel, "news").await, 1);
@@ -335,7 +335,7 @@ async fn raw(transport: &Transport, to: u8) -> (FrameSender, FrameReceiver) {
 }
 
 fn hello(attempt: u64, next: u64) -> Bytes {
-    wire::control(&Control::Hello(Hello { generation: 1, attempt, lane: 1, next }))
+    wire::control(&Control::Hello(Hello { generation: 1, attempt, peer_stream: 1, next }))
 }
 
 #[tokio::test(start_paused = true)]

@@ -140,7 +140,7 @@ async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 }
 
 /// Gives a node's report about its peer.
-fn report(node: &PubSub, peer: u8) -> LaneReport {
-    let reports = node.lane_report();
+fn report(node: &PubSub, peer: u8) -> PeerStreamReport {
+    let reports = node.peer_stream_report();
     *reports.iter().find(|report| report.peer == id(peer)).expect("a lane")
 }

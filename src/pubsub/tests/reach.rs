@@ -36,7 +36,8 @@ async fn all_who_listen_are_counted_and_nobody_is_known_to_be_nobody() {
     for _ in 0..30 {
         assert!(reach(&nodes[0], "none").await.is_nobody());
     }
-    let withheld: u64 = nodes[0].lane_report().iter().map(|lane| lane.withheld).sum();
+    let withheld: u64 =
+        nodes[0].peer_stream_report().iter().map(|peer_stream| peer_stream.withheld).sum();
     assert!(withheld > 0, "pruned, and known to be nobody all the same");
     let alone = PubSub::local(Config::default());
     assert!(reach(&alone, "none").await.is_nobody());

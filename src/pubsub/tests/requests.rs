@@ -312,7 +312,7 @@ async fn peer_that_sends_anything_about_requests_harms_only_its_own_stream() {
     let victim = node(&network, 1).await;
     let (transport, _broken) = node_with(&network, 2, Config::default(), 1).await;
     let responder = victim.respond(b"jobs").unwrap();
-    let hello = Hello { generation: 1, attempt: 7, lane: 1, next: 0 };
+    let hello = Hello { generation: 1, attempt: 7, peer_stream: 1, next: 0 };
     let peer = Peer { id: Some(id(1)), address: address(1) };
     let (mut sender, mut receiver, _) =
         transport.open(&peer, peers::peer_stream::PURPOSE).await.unwrap();

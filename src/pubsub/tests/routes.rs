@@ -59,8 +59,12 @@ async fn busy_channel_goes_only_to_those_who_listen() {
     );
     assert!(after[2] > before[2] + 128_000);
     for peer in [2, 3] {
-        let lane = report(&nodes[0], peer);
-        assert_eq!((lane.prunes_held, lane.withheld + lane.sent), (1, 1_020), "{lane:?}");
+        let peer_stream = report(&nodes[0], peer);
+        assert_eq!(
+            (peer_stream.prunes_held, peer_stream.withheld + peer_stream.sent),
+            (1, 1_020),
+            "{peer_stream:?}"
+        );
         assert_eq!(report(&nodes[usize::from(peer) - 1], 1).prunes_made, 1);
     }
     // From its resolve on, a new listener gets everything.
@@ -300,7 +304,7 @@ async fn raw(transport: &Transport, to: u8, attempt: u64) -> (FrameSender, Frame
     let peer = Peer { id: Some(id(to)), address: address(to) };
     let (mut sender, receiver, _) =
         transport.open(&peer, peers::peer_stream::PURPOSE).await.unwrap();
-    let hello = Hello { generation: 1, attempt, lane: 1, next: 0 };
+    let hello = Hello { generation: 1, attempt, peer_stream: 1, next: 0 };
     sender.send(wire::control(&Control::Hello(hello))).await.unwrap();
     (sender, receiver)
 }

@@ -119,7 +119,7 @@ async fn a_peer_that_is_down_is_skipped_and_counted() {
     assert_eq!((report().sent, report().unsent), (0, 10));
     assert_eq!(all(&own).len(), 10);
     network.heal();
-    until("the lane", || nodes[0].lane_report()[0].is_up).await;
+    until("the lane", || nodes[0].peer_stream_report()[0].is_up).await;
     shout(&nodes[0], "c", 10);
     assert_eq!(number(&received(&subscriber).await), 10, "what was not sent is never sent");
     nodes[0].stop().await;
@@ -128,7 +128,7 @@ async fn a_peer_that_is_down_is_skipped_and_counted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_flood_costs_neither_the_lane_nor_the_newest() {
+async fn a_flood_costs_neither_the_peer_stream_nor_the_newest() {
     let network = MemoryNetwork::new(1);
     let nodes = nodes(&network, 2).await;
     let subscriber = listening(&nodes[1], Kind::Channel, "c", Policy::LatestOnly).await;

@@ -194,17 +194,17 @@ async fn a_node_does_not_dial_itself() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lanes_carry_what_they_can_and_never_wait() {
+async fn send_queues_carry_what_they_can_and_never_wait() {
     let network = MemoryNetwork::new(1);
     let (one, _incoming) = Plan::default().start(&network, 1).await;
-    let lanes = one.lanes(purpose(Class::Gossip));
+    let queues = one.send_queues(purpose(Class::Gossip));
     let message = |n: u32| Bytes::copy_from_slice(&n.to_be_bytes());
-    let taken = (0..200).filter(|n| lanes.push(address(2), message(*n))).count();
+    let taken = (0..200).filter(|n| queues.push(address(2), message(*n))).count();
     assert_eq!(taken, 64);
     tokio::time::sleep(SOON).await;
     // The peer comes, and what is pushed from now on arrives, in order.
     let (two, mut incoming) = Plan::default().start(&network, 2).await;
-    assert!(lanes.push(address(2), message(1)) && lanes.push(address(2), message(2)));
+    assert!(queues.push(address(2), message(1)) && queues.push(address(2), message(2)));
     let mut inbound = soon(incoming.accept()).await.unwrap();
     for n in [1, 2] {
         assert_eq!(soon(inbound.receiver.receive()).await.unwrap(), Some(message(n)));
@@ -213,7 +213,7 @@ async fn lanes_carry_what_they_can_and_never_wait() {
     drop((two, inbound, incoming));
     tokio::time::sleep(Duration::from_millis(100)).await;
     let (_two, mut incoming) = Plan::default().start_as(&network, 2, 22).await;
-    lanes.push(address(2), message(3));
+    queues.push(address(2), message(3));
     let mut inbound = soon(incoming.accept()).await.unwrap();
     assert_eq!(soon(inbound.receiver.receive()).await.unwrap(), Some(message(3)));
 }

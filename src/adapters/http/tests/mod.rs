@@ -15,8 +15,8 @@ use super::{Config, Error, Server};
 use crate::consensus::{Recovered, Refusal};
 use crate::ids::{FormationId, NodeId};
 use crate::node::status::{
-    ClusterStatus, FollowStatus, LaneStatus, MemberStatus, MessagesStatus, NodeStatus, RaftStatus,
-    RequestsStatus, Role, State, Status, SubscribersStatus,
+    ClusterStatus, FollowStatus, MemberStatus, MessagesStatus, NodeStatus, PeerStreamStatus,
+    RaftStatus, RequestsStatus, Role, State, Status, SubscribersStatus,
 };
 
 fn status(state: State, reason: Option<&str>) -> Status {
@@ -90,8 +90,8 @@ fn classes() -> Vec<u64> {
     classes
 }
 
-fn lane(peer: u64, sent: u64) -> LaneStatus {
-    LaneStatus {
+fn lane(peer: u64, sent: u64) -> PeerStreamStatus {
+    PeerStreamStatus {
         peer: NodeId::from_random(peer),
         up: true,
         queued_bytes: 0,

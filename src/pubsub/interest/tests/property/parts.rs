@@ -34,7 +34,7 @@ pub(crate) enum Answer {
 }
 
 #[derive(Debug)]
-pub(crate) struct ModelLane {
+pub(crate) struct ModelPeerStream {
     pub(crate) number: u64,
     pub(crate) attempt: u64,
     pub(crate) next: u64,

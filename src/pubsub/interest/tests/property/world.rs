@@ -6,7 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::parts::{
-    Answer, Debt, Effect, Frame, ModelLane, Node, Seen, Stream, id, more, node, place,
+    Answer, Debt, Effect, Frame, ModelPeerStream, Node, Seen, Stream, id, more, node, place,
 };
 use super::{NAMES, NODES, SUBSCRIPTIONS, Step};
 use crate::command::glob;
@@ -18,7 +18,7 @@ pub(crate) struct World<'a> {
     limits: Limits,
     seen: &'a Seen,
     nodes: Vec<Node>,
-    lanes: BTreeMap<(usize, usize), ModelLane>,
+    peer_streams: BTreeMap<(usize, usize), ModelPeerStream>,
     streams: Vec<Stream>,
     /// By node, subscriber and place in the subscriptions.
     pub(crate) effects: BTreeMap<(usize, SubscriberId, usize), Effect>,
@@ -30,9 +30,10 @@ pub(crate) struct World<'a> {
 impl<'a> World<'a> {
     pub(crate) fn new(limits: Limits, seen: &'a Seen) -> Self {
         let nodes = (0..NODES).map(|_| node(limits, 1)).collect();
-        let (lanes, streams, effects, debts) = Default::default();
+        let (peer_streams, streams, effects, debts) = Default::default();
         let (said, told) = (0, 0);
-        let mut world = Self { limits, seen, nodes, lanes, streams, effects, debts, said, told };
+        let mut world =
+            Self { limits, seen, nodes, peer_streams, streams, effects, debts, said, told };
         for (from, to) in Self::pairs() {
             world.link(from, to);
             world.open(from, to);
@@ -128,14 +129,16 @@ impl<'a> World<'a> {
         let (said, (kind, channel)) = (self.said, NAMES[name]);
         self.incur(node, kind, channel);
         let pruners = self.nodes[node].interest.pruners(kind, channel).to_vec();
-        for ((_, to), lane) in self.lanes.iter_mut().filter(|((from, _), _)| *from == node) {
+        for ((_, to), peer_stream) in
+            self.peer_streams.iter_mut().filter(|((from, _), _)| *from == node)
+        {
             if pruners.contains(&id(*to)) {
                 continue;
             }
-            let number = lane.next;
-            lane.next += 1;
+            let number = peer_stream.next;
+            peer_stream.next += 1;
             if has_room {
-                lane.waiting.push_back(Frame::Message { number, said, name });
+                peer_stream.waiting.push_back(Frame::Message { number, said, name });
             }
         }
     }
@@ -144,8 +147,8 @@ impl<'a> World<'a> {
     fn incur(&mut self, publisher: usize, kind: Kind, channel: &[u8]) {
         for ((listener, subscriber, name), effect) in &self.effects {
             // A node is ready when all others' lanes have reached it, and counts for others when its own has reached them.
-            let is_linked = self.lanes.contains_key(&(publisher, *listener))
-                && self.lanes.contains_key(&(*listener, publisher))
+            let is_linked = self.peer_streams.contains_key(&(publisher, *listener))
+                && self.peer_streams.contains_key(&(*listener, publisher))
                 && self.nodes[*listener].arrivals.get(id(publisher)).is_some()
                 && self.nodes[*listener].heard.get(&publisher)
                     == Some(&self.nodes[publisher].generation);
@@ -169,8 +172,10 @@ impl<'a> World<'a> {
         for action in self.nodes[node].interest.handle(event) {
             match action {
                 Action::Acknowledge { peer, id } => {
-                    let lane = self.lanes.get_mut(&(node, place(peer))).unwrap();
-                    lane.waiting.push_back(Frame::Grafted { attempt: lane.attempt, id });
+                    let peer_stream = self.peer_streams.get_mut(&(node, place(peer))).unwrap();
+                    peer_stream
+                        .waiting
+                        .push_back(Frame::Grafted { attempt: peer_stream.attempt, id });
                 }
                 Action::Prune { publisher, name } => {
                     more(&self.seen.prunes);
@@ -224,17 +229,18 @@ impl<'a> World<'a> {
     // --- What lanes and streams do.
 
     fn link(&mut self, from: usize, to: usize) {
-        if self.nodes[from].is_stopped || self.lanes.contains_key(&(from, to)) {
+        if self.nodes[from].is_stopped || self.peer_streams.contains_key(&(from, to)) {
             return;
         }
         let number = self.number(from);
         let (attempt, next, told, waiting, stream) = (0, 0, 0, VecDeque::new(), None);
-        self.lanes.insert((from, to), ModelLane { number, attempt, next, told, waiting, stream });
+        self.peer_streams
+            .insert((from, to), ModelPeerStream { number, attempt, next, told, waiting, stream });
     }
 
     fn unlink(&mut self, from: usize, to: usize) {
-        let Some(lane) = self.lanes.remove(&(from, to)) else { return };
-        if let Some(stream) = lane.stream {
+        let Some(peer_stream) = self.peer_streams.remove(&(from, to)) else { return };
+        if let Some(stream) = peer_stream.stream {
             self.streams[stream].is_cut = true;
         }
         self.handle(from, Event::Unpruned(id(to)));
@@ -251,18 +257,19 @@ impl<'a> World<'a> {
         let is_there = !self.nodes[to].is_stopped;
         let attempt = self.number(from);
         let generation = self.nodes[from].generation;
-        let Some(lane) = self.lanes.get_mut(&(from, to)) else { return };
-        if !is_there || lane.stream.is_some() {
+        let Some(peer_stream) = self.peer_streams.get_mut(&(from, to)) else { return };
+        if !is_there || peer_stream.stream.is_some() {
             return;
         }
-        lane.attempt = attempt;
-        let first = lane.waiting.iter().find_map(|frame| match frame {
+        peer_stream.attempt = attempt;
+        let first = peer_stream.waiting.iter().find_map(|frame| match frame {
             Frame::Message { number, .. } => Some(*number),
             Frame::Grafted { .. } | Frame::Run(_) | Frame::End => None,
         });
-        lane.told = first.unwrap_or(lane.next);
-        let hello = Hello { generation, attempt, lane: lane.number, next: lane.told };
-        lane.stream = Some(self.streams.len());
+        peer_stream.told = first.unwrap_or(peer_stream.next);
+        let hello =
+            Hello { generation, attempt, peer_stream: peer_stream.number, next: peer_stream.told };
+        peer_stream.stream = Some(self.streams.len());
         self.streams.push(Stream {
             pair: (from, to),
             hello: Some(hello),
@@ -275,18 +282,18 @@ impl<'a> World<'a> {
     }
 
     fn flush(&mut self, from: usize, to: usize) {
-        let Some(lane) = self.lanes.get_mut(&(from, to)) else { return };
-        let Some(stream) = lane.stream else { return };
+        let Some(peer_stream) = self.peer_streams.get_mut(&(from, to)) else { return };
+        let Some(stream) = peer_stream.stream else { return };
         let stream = &mut self.streams[stream];
-        let mut frames = std::mem::take(&mut lane.waiting);
+        let mut frames = std::mem::take(&mut peer_stream.waiting);
         let last = frames.iter().rev().find_map(|frame| match frame {
             Frame::Message { number, .. } => Some(number + 1),
             Frame::Grafted { .. } | Frame::Run(_) | Frame::End => None,
         });
-        if last.unwrap_or(lane.told) < lane.next {
-            frames.push_back(Frame::Run(lane.next));
+        if last.unwrap_or(peer_stream.told) < peer_stream.next {
+            frames.push_back(Frame::Run(peer_stream.next));
         }
-        lane.told = lane.next;
+        peer_stream.told = peer_stream.next;
         if !stream.is_cut {
             stream.forward.append(&mut frames);
         }
@@ -362,7 +369,9 @@ impl<'a> World<'a> {
 
     fn answer(&mut self, from: usize, to: usize, count: usize) {
         for _ in 0..count {
-            let Some(stream) = self.lanes.get(&(from, to)).and_then(|lane| lane.stream) else {
+            let Some(stream) =
+                self.peer_streams.get(&(from, to)).and_then(|peer_stream| peer_stream.stream)
+            else {
                 return;
             };
             match self.streams[stream].back.pop_front() {
@@ -387,7 +396,11 @@ impl<'a> World<'a> {
     }
 
     fn cut(&mut self, from: usize, to: usize, keep: usize) {
-        let Some(stream) = self.lanes.get(&(from, to)).and_then(|lane| lane.stream) else { return };
+        let Some(stream) =
+            self.peer_streams.get(&(from, to)).and_then(|peer_stream| peer_stream.stream)
+        else {
+            return;
+        };
         let stream = &mut self.streams[stream];
         stream.is_cut = true;
         stream.forward.truncate(keep);
@@ -395,9 +408,9 @@ impl<'a> World<'a> {
     }
 
     fn publisher_notices(&mut self, from: usize, to: usize) {
-        let Some(lane) = self.lanes.get_mut(&(from, to)) else { return };
-        if lane.stream.is_some_and(|stream| self.streams[stream].is_cut) {
-            lane.stream = None;
+        let Some(peer_stream) = self.peer_streams.get_mut(&(from, to)) else { return };
+        if peer_stream.stream.is_some_and(|stream| self.streams[stream].is_cut) {
+            peer_stream.stream = None;
             self.handle(from, Event::Unpruned(id(to)));
         }
     }
@@ -434,7 +447,7 @@ impl<'a> World<'a> {
         self.nodes[to].ways_back.remove(&from);
         self.handle(to, Event::Closed { publisher: id(from), is_clean });
         self.nodes[to].arrivals.close(id(from), heard, is_clean);
-        if !self.lanes.contains_key(&(to, from)) {
+        if !self.peer_streams.contains_key(&(to, from)) {
             self.forget(to, from);
         }
     }
@@ -444,8 +457,8 @@ impl<'a> World<'a> {
         self.nodes[node].is_stopped = true;
         for to in (0..NODES).filter(|to| *to != node) {
             self.flush(node, to);
-            let Some(lane) = self.lanes.remove(&(node, to)) else { continue };
-            if let Some(stream) = lane.stream
+            let Some(peer_stream) = self.peer_streams.remove(&(node, to)) else { continue };
+            if let Some(stream) = peer_stream.stream
                 && !self.streams[stream].is_cut
             {
                 self.streams[stream].forward.push_back(Frame::End);
@@ -469,7 +482,7 @@ impl<'a> World<'a> {
         self.end_listening(restarted);
         let generation = self.nodes[restarted].generation + 1;
         self.nodes[restarted] = node(self.limits, generation);
-        self.lanes.retain(|(from, _), _| *from != restarted);
+        self.peer_streams.retain(|(from, _), _| *from != restarted);
         let own = self.streams.iter_mut().filter(|stream| stream.pair.0 == restarted);
         // What was ended cleanly still arrives.
         own.filter(|stream| !matches!(stream.forward.back(), Some(Frame::End)))
