@@ -1,6 +1,6 @@
 //! Publishing on one node: the table, the queues and the payload, without a network.
 //!
-//! Owns the measurement. Does not measure lanes. Budget, back of the envelope for one core: with no subscriber one lock
+//! Owns the measurement. Does not measure peer streams. Budget, back of the envelope for one core: with no subscriber one lock
 //! and two lookups, 200 ns; with one subscriber also a copy of the payload, a queue and its receiving end, 400 ns; with 100
 //! of them 100 × 60 ns to queue and 100 × 40 ns to receive, 10 µs. 10,000 patterns with other beginnings must cost one lookup
 //! more, not 10,000. For comparison, Redis 7.0 on the same kind of machine publishes 93,000 messages a second to one

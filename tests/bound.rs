@@ -1,11 +1,11 @@
-//! State that goes with a connection of the Redis door, from outside: `QUORATE.BIND`, patterns, and every way to end.
+//! State that goes with a connection of the Redis port, from outside: `QUORATE.BIND`, patterns, and every way to end.
 //!
-//! Owns a node with its door on free ports, and clients that speak the protocol. Invariant: every wait has a deadline.
+//! Owns a node with its port on free ports, and clients that speak the protocol. Invariant: every wait has a deadline.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use quorate::adapters::resp::{Config as Door, Server};
+use quorate::adapters::resp::{Config as RespConfig, Server};
 use quorate::node::bind::{Bind, BindTo};
 use quorate::{Config, Node};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
@@ -18,7 +18,7 @@ struct Client(BufReader<TcpStream>);
 
 impl Client {
     async fn connect(address: SocketAddr) -> Self {
-        Self(BufReader::new(TcpStream::connect(address).await.expect("an open door")))
+        Self(BufReader::new(TcpStream::connect(address).await.expect("an open port")))
     }
 
     async fn line(&mut self) -> String {
@@ -76,8 +76,8 @@ async fn open(bind: Vec<Bind>) -> (Node, Server) {
     let node = Node::start(Config { bind, ..Config::default() }).await.expect("a node");
     timeout(PATIENCE, node.ready()).await.expect("ready in time");
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-    let server = Server::bind(node.clone(), Door { listen, ..Door::default() }).await;
-    let server = server.expect("a door");
+    let server = Server::bind(node.clone(), RespConfig { listen, ..RespConfig::default() }).await;
+    let server = server.expect("a port");
     (node, server)
 }
 
@@ -179,13 +179,13 @@ async fn patterns_and_notifications_work_for_clients_that_know_of_nothing() {
         "__keyspace@0__:roomcount hincrby",
     ];
     assert_eq!(heard, expected);
-    // What the watcher has written goes when the door closes.
+    // What the watcher has written goes when the port closes.
     server.shutdown().await;
     let words = ["EXISTS".into(), "roomcaches".into()];
     let exists = quorate::command::Command::parse(&words).unwrap();
     let deadline = Instant::now() + PATIENCE;
     while node.command(exists.clone()).await.unwrap() != quorate::command::Reply::Integer(0) {
-        assert!(Instant::now() < deadline, "it stays after the door is closed");
+        assert!(Instant::now() < deadline, "it stays after the port is closed");
         sleep(Duration::from_millis(5)).await;
     }
     node.leave().await;

@@ -1,6 +1,6 @@
 //! Membership over the real transport: gossip, QUIC and TLS over the memory network, with a paused clock.
 //!
-//! Owns the joining of the two rooms for the tests' sake. Does not test either alone. Invariant: no test waits for real time.
+//! Owns the joining of the two modules for the tests' sake. Does not test either alone. Invariant: no test waits for real time.
 #![expect(clippy::unwrap_used, reason = "a test tells by failing")]
 
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! A bridge to a running Redis, over which a deployment moves to the cluster and back without a stop.
 //!
-//! Owns the connections to Redis, and the change of the side that takes writes. Does not know doors or the command line.
+//! Owns the connections to Redis, and the change of the side that takes writes. Does not know ports or the command line.
 //! Invariant: one side takes writes at any time, and the other one is its copy.
 //!
 //! ```text
@@ -110,7 +110,7 @@ impl Bridge {
         }
     }
 
-    /// Waits until the bridge cannot go on; gives why. The node's Redis door must close then.
+    /// Waits until the bridge cannot go on; gives why. The node's Redis port must close then.
     ///
     /// # Cancel safety
     /// Safe.

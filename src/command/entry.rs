@@ -24,7 +24,7 @@ pub enum Binding {
     None,
     /// With the session of the node that submitted it.
     Node,
-    /// With that session or, earlier, with one client of that node: a connection at its Redis door.
+    /// With that session or, earlier, with one client of that node: a connection at its Redis port.
     Client(u64),
 }
 

@@ -146,7 +146,7 @@ impl Command {
         matches!(self, Self::List(ListCommand::Blocking(command)) if command.is_group_read())
     }
 
-    /// Makes a command of the words of a request, its name first. Door commands (`PING`, `SUBSCRIBE`, …) are not
+    /// Makes a command of the words of a request, its name first. The Redis port's own commands (`PING`, `SUBSCRIBE`, …) are not
     /// commands on the keyspace: see [`table::Spec::parse`].
     ///
     /// # Errors

@@ -1,6 +1,6 @@
-//! The rows of the commands that a door answers by itself: connection, server, pub/sub, transactions.
+//! The rows of the commands that the Redis port answers by itself: connection, server, pub/sub, transactions.
 //!
-//! Owns only what the table says of them. What they do stands in the door (`adapters/resp`). A row `config|get` is a
+//! Owns only what the table says of them. What they do stands in the port (`adapters/resp`). A row `config|get` is a
 //! subcommand of the row `config`. Source of arity and flags: Redis 7.2, `COMMAND INFO`.
 
 use super::table::Spec;

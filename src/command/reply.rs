@@ -1,6 +1,6 @@
 //! What a command answers, and the errors it answers with.
 //!
-//! Owns the meaning of a reply and Redis' exact error texts. Does not know RESP: a door walks a [`Reply`] and writes
+//! Owns the meaning of a reply and Redis' exact error texts. Does not know RESP: a port walks a [`Reply`] and writes
 //! the bytes of the client's protocol version. Invariant: the text of an [`Error`] is API that Redis clients read.
 
 use bytes::Bytes;

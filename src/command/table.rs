@@ -1,7 +1,7 @@
 //! The table of commands: what exists, with how many arguments, in which group, and who parses it.
 //!
 //! Owns what `COMMAND` tells about a command, and the errors for an unknown name or a wrong number of words. The rows stand
-//! in the file of their type; those of the door's own commands (connection, server, pub/sub, transactions) in `port.rs`.
+//! in the file of their type; those of the port's own commands (connection, server, pub/sub, transactions) in `port.rs`.
 //! A row named `config|get` is a subcommand. Invariant: a name stands in the table once.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -36,7 +36,7 @@ pub struct Spec {
     pub group: &'static str,
     /// One sentence, for `COMMAND DOCS`.
     pub summary: &'static str,
-    /// Who parses it; `None` for a command that a door answers by itself, and for a container of subcommands.
+    /// Who parses it; `None` for a command that the Redis port answers by itself, and for a container of subcommands.
     pub parse: Option<Parse>,
 }
 

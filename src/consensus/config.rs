@@ -134,7 +134,7 @@ pub struct Config {
     /// The most batches of this node that are under way at once. Default 4. More help on long links; fewer give larger
     /// batches.
     pub batches_in_flight_max: usize,
-    /// The most requests that wait to be batched; callers beyond it wait for room. Default 65536.
+    /// The most requests that wait to be batched; callers beyond it wait for space. Default 65536.
     pub queue_max: usize,
     /// The most AppendEntries under way to one follower. Default 8. Unbounded pipelining was measured at half the
     /// throughput.

@@ -1,6 +1,6 @@
 //! One order of writes for all nodes, by Raft; linearizable reads on every node; the voters and who else takes part.
 //!
-//! Owns the engine `openraft`, the session of this node, and what a leader does besides replicating. Does not know doors
+//! Owns the engine `openraft`, the session of this node, and what a leader does besides replicating. Does not know ports
 //! or channels. Invariants: a reply comes only from an entry that this node has applied; nothing outside this room names
 //! the engine.
 //!

@@ -1,6 +1,6 @@
 //! What consensus tells about itself.
 //!
-//! Owns the report for people and doors; decides nothing by it. Invariant: taking a report never waits.
+//! Owns the report for people and ports; decides nothing by it. Invariant: taking a report never waits.
 
 use std::collections::BTreeMap;
 

@@ -54,7 +54,7 @@ mod imp {
 
     use super::LOOK;
 
-    /// Room for some events; a name has 255 bytes at most.
+    /// Space for some events; a name has 255 bytes at most.
     const BUFFER: usize = 4096;
 
     /// Events are read like the bytes of a pipe. What they say does not matter.

@@ -25,7 +25,7 @@ const ACK: u8 = 2;
 /// An empty delta: the end of a list of blocks.
 const NO_DELTA: u8 = 0;
 /// What the engine has for a digest and a delta together, and what is left for the delta at least.
-const ROOM: usize = 65_506;
+const SPACE: usize = 65_506;
 const DELTA_MIN: usize = 4 * 1_024;
 /// Heartbeat and versions of a node.
 const VERSIONS: usize = 24;
@@ -67,9 +67,9 @@ impl Digests {
     pub(super) fn received<'a>(&self, message: &'a [u8]) -> Cow<'a, [u8]> {
         let Some(digest) = self.of_syn(message) else { return message.into() };
         let own = self.own.lock();
-        let has_room = |length: usize| length.saturating_add(DELTA_MIN) <= ROOM;
-        if has_room(own.len().saturating_add(digest.len()))
-            || union(&own, digest).is_some_and(has_room)
+        let has_space = |length: usize| length.saturating_add(DELTA_MIN) <= SPACE;
+        if has_space(own.len().saturating_add(digest.len()))
+            || union(&own, digest).is_some_and(has_space)
         {
             return message.into();
         }
@@ -138,7 +138,7 @@ pub(super) mod tests {
     }
 
     #[test]
-    fn a_syn_is_changed_only_when_its_answer_would_have_no_room() {
+    fn a_syn_is_changed_only_when_its_answer_would_have_no_space() {
         let digests = Digests::new("game");
         let is_same = |message: &[u8]| *digests.received(message) == *message;
         assert!(is_same(&syn("game", 0, 1_100)));

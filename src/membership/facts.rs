@@ -30,9 +30,9 @@ pub struct Facts {
     pub host: String,
     /// The zone it runs in, or empty.
     pub zone: String,
-    /// Where its Redis door listens, if it has one.
+    /// Where its Redis port listens, if it has one.
     pub resp: Option<SocketAddr>,
-    /// Where its HTTP door listens, if it has one.
+    /// Where its HTTP port listens, if it has one.
     pub http: Option<SocketAddr>,
     /// Facts without a field of their own, by name.
     pub others: BTreeMap<String, String>,

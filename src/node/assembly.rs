@@ -352,7 +352,7 @@ fn first_eight(bytes: [u8; 32]) -> [u8; 8] {
     [a, b, c, d, e, f, g, h]
 }
 
-/// What one log entry may hold so that every frame it travels in carries it, with room for its envelope.
+/// What one log entry may hold so that every frame it travels in carries it, with space for its envelope.
 fn submission_max(config: &Config) -> usize {
     const ENVELOPE: u64 = 1024 * 1024;
     let frames = &config.transport.frame_max;
@@ -361,7 +361,7 @@ fn submission_max(config: &Config) -> usize {
     usize::try_from(most).unwrap_or(usize::MAX)
 }
 
-/// Hands each incoming stream to its room.
+/// Hands each incoming stream to its module.
 async fn accept(node: Node, mut incoming: Incoming) {
     while let Some(inbound) = incoming.accept().await {
         tokio::spawn(serve(node.clone(), inbound));

@@ -1,4 +1,4 @@
-//! State that goes with its writer, as programs and doors write it.
+//! State that goes with its writer, as programs and ports write it.
 //!
 //! Owns the scope on the API and the clients of this node. What is bound, and what the end of an owner removes, is decided in
 //! `keyspace`. Invariant: what a caller has bound itself is not bound otherwise by a pattern.

@@ -20,7 +20,7 @@ pub(super) fn wire(transport: &Transport) -> Wire {
     })
 }
 
-/// Reads a peer's lane, until it ends.
+/// Reads a peer's gossip stream, until it ends.
 pub(super) async fn serve(node: Node, inbound: Inbound) {
     let Inbound { remote, mut receiver, .. } = inbound;
     while let Ok(Some(message)) = receiver.receive().await {

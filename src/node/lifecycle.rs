@@ -56,7 +56,7 @@ impl Node {
     }
 
     /// Gives the lead and the vote of this node to others, while it goes on to serve: the first part of [`Node::leave`], to be
-    /// done before the doors are closed. Takes about 1.5 s at most; the last node of a rendezvous also
+    /// done before the ports are closed. Takes about 1.5 s at most; the last node of a rendezvous also
     /// waits for others that join or leave.
     pub fn hand_over(&self) -> BoxFuture<'_, ()> {
         Box::pin(async {
@@ -218,7 +218,7 @@ fn relink(node: &Node, before: &SessionPeers, now: &SessionPeers) {
     }
 }
 
-/// Waits until each node whose session is older has its lane to this one up. A node whose session is younger sees to it
+/// Waits until each node whose session is older has its peer stream to this one up. A node whose session is younger sees to it
 /// itself. One that cannot be reached is as good as dead: its session will end.
 async fn attach_all(node: &Node, own: SessionId, sessions: &SessionPeers) {
     let older = sessions.iter().filter(|(id, peer)| **id < own && peer.node != node.0.id);

@@ -1,4 +1,4 @@
-//! Messages between processes, as programs and doors use them.
+//! Messages between processes, as programs and ports use them.
 //!
 //! Owns nothing but the step from the node's API to pub/sub. Invariant: a subscription is made only on a node that every
 //! other node publishes to.
@@ -126,7 +126,7 @@ impl Node {
         self.pubsub().respond(channel)
     }
 
-    /// Gives pub/sub itself, for what a door needs beyond these.
+    /// Gives pub/sub itself, for what the Redis port needs beyond these.
     #[must_use]
     #[doc(hidden)]
     pub fn pubsub(&self) -> &PubSub {

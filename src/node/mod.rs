@@ -1,7 +1,7 @@
-//! The assembled node: the API that programs and doors use.
+//! The assembled node: the API that programs and ports use.
 //!
 //! Owns the configuration, the assembly of the rooms below, the life of a node from joining to leaving, its status, and
-//! how requests are split between log and local reads. Does not know doors. Invariant: a node that cannot keep its
+//! how requests are split between log and local reads. Does not know ports. Invariant: a node that cannot keep its
 //! promises stops, and says why.
 
 mod assembly;

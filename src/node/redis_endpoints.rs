@@ -1,6 +1,6 @@
-//! Where the Redis doors of the nodes are, and which of them serve.
+//! Where the Redis ports of the nodes are, and which of them serve.
 //!
-//! Owns the choice and its order. Does not open a door: whoever does tells its address here. Invariant: every node puts the
+//! Owns the choice and its order. Does not open a port: whoever does tells its address here. Invariant: every node puts the
 //! node that has served longest first, so that clients which follow the first one move only when they must.
 
 use std::collections::BTreeSet;
@@ -15,17 +15,17 @@ use crate::consensus::SessionPeers;
 use crate::ids::NodeId;
 use crate::membership::{Member, State, View};
 
-/// The name of the fact that says where a node's Redis door is; an empty text stands for no door.
+/// The name of the fact that says where a node's Redis port is; an empty text stands for no port.
 const FACT: &str = "resp";
 /// How long gossip may take to tell of a node that has joined.
 const TOLD_MAX: Duration = Duration::from_secs(1);
 
-/// The Redis door of a node that serves.
+/// The Redis port of a node that serves.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedisEndpoint {
     /// Whose it is.
     pub node: NodeId,
-    /// Whether it is the door of the node that was asked.
+    /// Whether it is the port of the node that was asked.
     pub is_own: bool,
     /// Where clients reach it.
     pub address: SocketAddr,
@@ -43,7 +43,7 @@ impl Node {
         }
     }
 
-    /// Gives the Redis doors of all nodes that serve, the one that has served longest first. None when gossip believes that
+    /// Gives the Redis ports of all nodes that serve, the one that has served longest first. None when gossip believes that
     /// the majority of the voters is gone, because no node that this one knows can serve then. Never waits.
     #[must_use]
     #[doc(hidden)]
@@ -78,7 +78,7 @@ impl Node {
         self.0.consensus.sessions().borrow().values().all(|peer| is_told(&peer.node))
     }
 
-    /// Waits until the doors that serve are others than `known`, and gives them.
+    /// Waits until the ports that serve are others than `known`, and gives them.
     ///
     /// # Cancel safety
     /// Safe.
@@ -87,7 +87,7 @@ impl Node {
         self.until(|node| Some(node.doors()).filter(|doors| doors != known)).await
     }
 
-    /// Looks until there is something, each time that what doors depend on has changed.
+    /// Looks until there is something, each time that what ports depend on has changed.
     async fn until<T>(&self, look: impl Fn(&Self) -> Option<T>) -> T {
         let mut sessions = self.0.consensus.sessions();
         let mut deaths = self.0.consensus.dead();
@@ -139,7 +139,7 @@ impl Node {
     }
 }
 
-/// The doors of the nodes with an open session, the oldest session first, without those that are gone or going.
+/// The ports of the nodes with an open session, the oldest session first, without those that are gone or going.
 fn serving(
     own: NodeId,
     sessions: &SessionPeers,

@@ -30,7 +30,7 @@ fn follow(raft: &consensus::Status) -> FollowStatus {
     }
 }
 
-/// What the lanes to and from one node have carried.
+/// What the peer streams to and from one node have carried.
 fn peer_stream(report: &pubsub::PeerStreamReport) -> PeerStreamStatus {
     let unreliable = report.unreliable;
     PeerStreamStatus {

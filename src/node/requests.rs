@@ -71,7 +71,7 @@ impl Node {
         self.execute_bound_by(requests, deadline).await
     }
 
-    /// Executes requests whose operations are bound already, as far as they are to be: for doors, which have patterns of
+    /// Executes requests whose operations are bound already, as far as they are to be: for ports, which have patterns of
     /// connections too.
     ///
     /// # Cancel safety

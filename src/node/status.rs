@@ -28,7 +28,7 @@ pub struct Status {
     pub voters: Vec<NodeId>,
     /// All nodes that this one knows of, itself too, in the order of their ids.
     pub members: Vec<MemberStatus>,
-    /// The lanes on which messages go to and come from each other node, in the order of their ids.
+    /// The peer streams on which messages go to and come from each other node, in the order of their ids.
     pub lanes: Vec<PeerStreamStatus>,
     /// Who listens to messages on this node, what waits for them and what they lost.
     pub subscribers: SubscribersStatus,
@@ -192,7 +192,7 @@ pub struct FollowStatus {
     pub feeds: u64,
 }
 
-/// The two lanes of messages between this node and one other, since the lane to it began.
+/// The two peer streams between this node and one other, since the peer stream to it began.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct PeerStreamStatus {
     /// The other node.
@@ -216,7 +216,7 @@ pub struct PeerStreamStatus {
     pub prunes_made: u64,
     /// How often this node has asked it for such channels again.
     pub grafts: u64,
-    /// How often the lane to it was opened again.
+    /// How often the peer stream to it was opened again.
     pub reconnects: u64,
     /// How many messages came from it.
     pub received: u64,

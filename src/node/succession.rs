@@ -32,7 +32,7 @@ pub(crate) trait Succession: fmt::Debug + Send + Sync {
 impl Node {
     /// Has `succession` called when this node leaves. The first one stays.
     pub(crate) fn succeed_by(&self, succession: impl Succession + 'static) {
-        // Only the room that has started the node does this, once.
+        // Only the module that has started the node does this, once.
         let _first = self.0.succession.set(Box::new(succession));
     }
 

@@ -184,7 +184,7 @@ fn reply_topic(topic: &[u8], payload: &[u8]) -> Option<Bytes> {
     Some(Bytes::from(format!("ipc:{id}")))
 }
 
-/// `[method, requestId, arguments]`; the method is a text, or null to create a room.
+/// `[method, requestId, arguments]`; the method is a text, or null to create a module.
 struct Request {
     id: String,
 }

@@ -26,10 +26,10 @@ pub struct Config {
     /// How many subscriptions all subscribers of this node may have together; and how many responders it may have. Default
     /// 1,048,576. Raised: more memory. Lowered: more of them are refused with both numbers.
     pub subscriptions_max: usize,
-    /// How far a subscriber of this node may fall behind when its door says nothing else.
+    /// How far a subscriber of this node may fall behind unless its port sets other limits.
     pub subscriber: QueueLimits,
     /// How many bytes may wait for one peer. Default 32 MiB. Raised: a slow or unreachable peer holds more memory here
-    /// and loses later. Lowered: it loses earlier. What is lost is counted in the lane's report.
+    /// and loses later. Lowered: it loses earlier. What is lost is counted in the peer stream's report.
     pub outbox_max: ByteSize,
     /// How many requests of this node may wait for replies at once. Default 65,536. Raised: more memory when responders are
     /// slow. Lowered: more of them are refused with both numbers.
@@ -49,7 +49,7 @@ pub struct Config {
     pub prune_after: u32,
     /// How many channels, counted once for each other node, this node notes as not to be sent to it, and as many that
     /// others have told it not to send. Default 65,536. Raised: up to about 200 bytes and the name for each, twice, and longer
-    /// pauses when a link comes back. Lowered: what has no room is sent in vain.
+    /// pauses when a link comes back. Lowered: what has no space is sent in vain.
     pub prunes_max: usize,
     /// How many bytes the names of these may have, in either role. Default 16 MiB. Raised and lowered: as `prunes_max`.
     pub prunes_bytes_max: ByteSize,
@@ -67,11 +67,11 @@ pub struct Config {
     /// come later from a node whose state is behind. Lowered: more of them come before the state, and are marked so.
     #[serde(with = "crate::time::duration_text")]
     pub causal_wait_max: Duration,
-    /// How long a joining node waits until a member's lane to it is up. Default 5 s. Raised: a member that hangs holds up
+    /// How long a joining node waits until a member's peer stream to it is up. Default 5 s. Raised: a member that hangs holds up
     /// the start longer. Lowered: a slow network fails the start.
     #[serde(with = "crate::time::duration_text")]
     pub attach_timeout: Duration,
-    /// How long after a lane broke it is dialled again, at first; each failure doubles it. Default 20 ms. Raised: more is
+    /// How long after a peer stream broke it is dialled again, at first; each failure doubles it. Default 20 ms. Raised: more is
     /// queued meanwhile. Lowered: more dials to a peer that is gone.
     #[serde(with = "crate::time::duration_text")]
     pub redial_min: Duration,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::ids::NodeId;
 
-/// Why a subscription, a message or a lane was refused or has ended.
+/// Why a subscription, a message or a peer stream was refused or has ended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The subscriber fell too far behind and was dropped, with all that waited for it. Cut its connection, or subscribe
@@ -67,8 +67,8 @@ pub enum Error {
         /// The limit.
         limit: usize,
     },
-    /// The peer's lane to this node did not come up. Retry, or go on without that peer once it is no member any more.
-    #[error("no lane from node {peer} within {} ms", waited.as_millis())]
+    /// The peer's stream to this node did not come up. Retry, or go on without that peer once it is no member any more.
+    #[error("no peer stream from node {peer} within {} ms", waited.as_millis())]
     NotAttached {
         /// The member that was asked.
         peer: NodeId,

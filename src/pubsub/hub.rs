@@ -1,7 +1,7 @@
 //! The heart of pub/sub on this node: all tables behind one lock, and delivery.
 //!
 //! Owns the lock and what happens under it. Does not wait for anything while holding it. Invariant: a message is given to
-//! its local listeners and to the lanes under the lock, so that this node has one order of messages, subscriptions and
+//! its local listeners and to the peer streams under the lock, so that this node has one order of messages, subscriptions and
 //! their ends.
 
 use std::collections::BTreeMap;
@@ -59,12 +59,12 @@ pub(super) struct State {
     pub(super) waiting: BTreeMap<Ticket, oneshot::Sender<()>>,
     pub(super) counts: Gather<Tally>,
     pub(super) questions: Gather<Vec<Answer>>,
-    /// The members that were asked for their lane, by the id of the request.
+    /// The members that were asked for their peer stream, by the id of the request.
     pub(super) attaching: BTreeMap<u64, (NodeId, oneshot::Sender<()>)>,
     pub(super) requests: Requests,
-    /// The last number given to a request, a lane or a stream.
+    /// The last number given to a request, a peer stream or a QUIC stream.
     last_number: u64,
-    /// What no lane was there for is missing to those who are linked later.
+    /// Peers that are linked later have missed the messages published before.
     pub(super) traffic: Traffic,
     /// The position of the last log entry in which this node has published; 0 if there is none.
     pub(super) logged: u64,
@@ -111,7 +111,7 @@ impl Hub {
         Subscriber::new(Arc::clone(self), id, queue)
     }
 
-    /// Ends every subscriber and lets every lane send what waits in it.
+    /// Ends every subscriber and lets every peer stream send what waits in it.
     pub(super) fn stop(&self) {
         let mut state = self.state();
         state.is_stopped = true;

@@ -1,14 +1,14 @@
-//! Messages to listeners: on this node, and by one ordered lane to every other node. Not through Raft.
+//! Messages to listeners: on this node, and by one ordered peer stream to every other node. Not through Raft.
 //!
-//! Owns subscriptions, delivery and the lanes. Does not know who is a member: it is told whom to link. Invariants: when
+//! Owns subscriptions, delivery and the peer streams. Does not know who is a member: it is told whom to link. Invariants: when
 //! `subscribe` has returned, every later publish on any linked node is delivered here; one publisher's messages arrive in
 //! their order, each at most once.
 //!
 //! ```text
 //!  publish ──► hub (one lock) ──► table ──► queue ──► Subscriber::receive
 //!                 │  ▲                                                     pure: table, patterns, backlog, losses,
-//!                 ▼  └───────────── server ◄── stream of a peer's lane           interest, gather, arrivals, wire
-//!              outbox ──► lane ──► stream to a peer
+//!                 ▼  └───────────── server ◄── incoming peer stream              interest, gather, arrivals, wire
+//!              outbox ──► peer stream ──► the peer
 //! ```
 
 mod config;
@@ -55,10 +55,10 @@ pub use self::traffic::Traffic;
 use crate::ids::NodeId;
 use crate::transport::{Inbound, Transport};
 
-/// How long [`PubSub::stop`] waits for the lanes to send what waits in them.
+/// How long [`PubSub::stop`] waits for the peer streams to send what waits in them.
 const STOP_MAX: Duration = Duration::from_secs(1);
 
-/// Pub/sub on one node. Cheap to clone; when the last clone is dropped, all its subscribers and lanes end.
+/// Pub/sub on one node. Cheap to clone; when the last clone is dropped, all its subscribers and peer streams end.
 #[derive(Clone, Debug)]
 pub struct PubSub(Arc<Handle>);
 
@@ -129,7 +129,7 @@ impl PubSub {
         Ok(async move { count.only().await.count })
     }
 
-    /// Publishes many messages in their order, as [`PubSub::publish`] each of them: cheaper, because lanes and listeners are woken
+    /// Publishes many messages in their order, as [`PubSub::publish`] each of them: cheaper, because peer streams and listeners are woken
     /// for many of them at once.
     ///
     /// # Errors
@@ -211,13 +211,13 @@ impl PubSub {
         self.hub().state().requests.counts()
     }
 
-    /// Begins the lane to a member, or brings its address up to date. It is dialled until it is unlinked.
+    /// Begins the peer stream to a member, or brings its address up to date. It is dialled until it is unlinked.
     pub fn link(&self, peer: NodeId, address: SocketAddr) {
-        // No lane when this node is alone, is that peer, or has stopped.
+        // No peer stream when this node is alone, is that peer, or has stopped.
         let _outbox = self.hub().link(peer, address, true);
     }
 
-    /// Ends the lane to a node that is no member any more. What waits for it is dropped.
+    /// Ends the peer stream to a node that is no member any more. What waits for it is dropped.
     pub fn unlink(&self, peer: NodeId) {
         self.hub().unlink(peer);
     }
@@ -229,24 +229,24 @@ impl PubSub {
     }
 
     /// Takes in that the process of a linked peer has ended: requests that it held, and counts that it was asked for, end at
-    /// once. Its lane stays until it is unlinked, and counts as a new one once its stream is open again.
+    /// once. Its peer stream stays until it is unlinked, and counts as a new one once it reconnects.
     pub fn died(&self, peer: NodeId) {
         self.hub().state().died(peer);
     }
 
-    /// Links `peer` and waits until its lane to this node is up, so that everything published there from then on arrives
+    /// Links `peer` and waits until its peer stream to this node is up, so that everything published there from then on arrives
     /// here. A node that joins does this with every member before it says that it is ready.
     ///
     /// # Errors
     /// [`Error::NotAttached`] after `attach_timeout`, or when the peer is unlinked meanwhile; [`Error::Closed`].
     ///
     /// # Cancel safety
-    /// Safe: the lane stays.
+    /// Safe: the peer stream stays.
     pub async fn attach(&self, peer: NodeId, address: SocketAddr) -> Result<(), Error> {
         self.hub().attach(peer, address).await
     }
 
-    /// Reads a peer's lane, until it ends.
+    /// Reads a peer's incoming stream, until it ends.
     pub fn handle(&self, inbound: Inbound) {
         tokio::spawn(peers::server::serve(Arc::clone(self.hub()), inbound));
     }
@@ -275,7 +275,7 @@ impl PubSub {
         self.hub().names(Kind::Pattern, None).await.len() as u64
     }
 
-    /// Reports on the lanes, by peer.
+    /// Reports on the peer streams, by peer.
     #[must_use]
     pub fn peer_stream_report(&self) -> Vec<PeerStreamReport> {
         self.hub().state().report()
@@ -306,7 +306,7 @@ impl PubSub {
         self.hub().state().traffic
     }
 
-    /// Ends all subscribers, who may still receive what waits for them, and all lanes, which are given a second to send
+    /// Ends all subscribers, who may still receive what waits for them, and all peer streams, which are given a second to send
     /// what waits in them.
     pub async fn stop(&self) {
         self.hub().stop();
@@ -319,7 +319,7 @@ impl PubSub {
             .collect();
         let deadline = Instant::now() + STOP_MAX;
         for task in tasks {
-            // A lane that takes longer is not waited for.
+            // A peer stream that takes longer is not waited for.
             let _late = timeout_at(deadline, task).await;
         }
     }

@@ -1,4 +1,4 @@
-//! Publishing: to this node's listeners and onto the lanes at once, and the count afterwards.
+//! Publishing: to this node's listeners and onto the peer streams at once, and the count afterwards.
 //!
 //! Owns the one place where a message enters. Does not write to streams. Invariant: what one caller publishes is delivered and
 //! queued in the order of its calls, whether or not it waits for the counts.
@@ -24,7 +24,7 @@ const RUN_MAX: usize = 256;
 const RUN_BYTES_MAX: usize = 64 * 1024;
 
 impl State {
-    /// Puts a run on the lane of every peer that has not pruned its channel. Tells who will count it, if it has an id.
+    /// Puts a run on the stream to every peer that has not pruned its channel. Tells who will count it, if it has an id.
     fn forward(
         &mut self,
         kind: Kind,
@@ -34,7 +34,7 @@ impl State {
     ) -> Gathered<Tally> {
         let Self { interest, peer_streams, traffic, logged, .. } = self;
         traffic.published += run.len() as u64;
-        // In the order of the lanes, and no others are there.
+        // In the order of the peer streams, and no others are there.
         let mut pruners = interest.pruners(kind, channel);
         let (mut frames, mut open, mut is_whole) = (None, Vec::new(), true);
         for (peer, peer_stream) in peer_streams {
@@ -120,7 +120,7 @@ impl Hub {
         if state.is_stopped {
             return Err(Error::Closed);
         }
-        // Read under the lock, so that positions only grow along a lane.
+        // Read under the lock, so that positions only grow along a peer stream.
         let position = self.positions.written();
         run.iter_mut().for_each(|post| post.position = position);
         let want_count = want_count && state.counts.len() < COUNTS_MAX;

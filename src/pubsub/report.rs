@@ -1,4 +1,4 @@
-//! What the lanes have carried and lost, and what the subscribers wait for and lost, for the status.
+//! What the peer streams have carried and lost, and what the subscribers wait for and lost, for the status.
 //!
 //! Owns the shape of the report. Does not count. Invariant: what was lost is in one of its numbers.
 
@@ -13,7 +13,7 @@ use super::subscribers::queue::{Queue, QueueReport};
 use super::{Kind, UnreliableReport};
 use crate::ids::NodeId;
 
-/// The two lanes between this node and one peer.
+/// The two peer streams between this node and one peer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerStreamReport {
     /// The peer.
@@ -28,7 +28,7 @@ pub struct PeerStreamReport {
     pub queued_bytes: u64,
     /// How many messages to it were dropped because too much waited.
     pub dropped: u64,
-    /// How many messages were put on the lane's streams to it.
+    /// How many messages were put on the peer stream to it.
     pub sent: u64,
     /// How many bytes were: messages with all that stands around them.
     pub sent_bytes: u64,
@@ -40,7 +40,7 @@ pub struct PeerStreamReport {
     pub prunes_made: u64,
     /// How often this node has asked it for such channels again, because somebody here began to listen.
     pub grafts: u64,
-    /// How often the lane to it was opened again.
+    /// How often the peer stream to it was opened again.
     pub reconnects: u64,
     /// How many messages came from it.
     pub received: u64,
@@ -127,7 +127,7 @@ impl Hub {
 }
 
 impl State {
-    /// Reports on every lane, by peer.
+    /// Reports on every peer stream, by peer.
     pub(super) fn report(&self) -> Vec<PeerStreamReport> {
         let report = |(peer, peer_stream): (&NodeId, &super::peers::peer_stream::PeerStream)| {
             let fill = peer_stream.outbox.fill();

@@ -328,11 +328,11 @@ impl DiskFile for SimFile {
         let offset = usize::try_from(offset).map_err(io::Error::other)?;
         self.with(|state| {
             let failed = state.call();
-            let room = state.capacity.map(|most| most.saturating_sub(state.used()));
+            let space = state.capacity.map(|most| most.saturating_sub(state.used()));
             let file = state.files.get_mut(&self.file).ok_or_else(gone)?;
             let end = offset.saturating_add(bytes.len());
             let more = end.saturating_sub(file.current.len()) as u64;
-            if room.is_some_and(|room| more > room) {
+            if space.is_some_and(|space| more > space) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             // A write that fails may have been done all the same, and does not survive as if it had been synced.

@@ -347,7 +347,7 @@ impl<E> Wal<E> {
     }
 
     /// Goes on in a new segment, unless so many bytes of records and a seal still fit into this one.
-    fn make_room(&mut self, records: usize) -> Result<(), Error> {
+    fn make_space(&mut self, records: usize) -> Result<(), Error> {
         let needed = self.end.saturating_add(format::sectors(0, records) as u64).saturating_add(1);
         if needed.saturating_mul(SECTOR as u64) <= self.layout.segment_bytes || self.is_fresh {
             return Ok(());
@@ -407,7 +407,7 @@ impl<E> Wal<E> {
         if records.is_empty() {
             return Ok(());
         }
-        self.make_room(records.len())?;
+        self.make_space(records.len())?;
         self.records = records;
         self.write_frame()?;
         self.is_fresh = false;

@@ -15,7 +15,7 @@ use super::disk::Disk;
 use super::error::Error;
 use super::wal::{Layout, Recovered, Wal, Write};
 
-/// How many batches may wait; who has one more waits for room.
+/// How many batches may wait; who has one more waits for space.
 const QUEUE_MAX: usize = 4096;
 /// So many batches are written at once at most.
 const DRAIN_MAX: usize = 1024;

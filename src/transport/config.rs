@@ -1,7 +1,7 @@
 //! What an operator may change about the transport, and the limits it enforces.
 //!
 //! Owns the keys of the `[transport]` table and their defaults. Does not hold what must be equal on all nodes; that
-//! is in [`Identity::settings`](super::Identity). Invariant: every limit here is enforced somewhere in this room.
+//! is in [`Identity::settings`](super::Identity). Invariant: every limit here is enforced somewhere in this module.
 
 use std::time::Duration;
 

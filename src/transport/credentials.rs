@@ -110,7 +110,7 @@ impl Secret {
         let in_file =
             |what: String| Error::fatal(format!("secret file {}: {what}", path.display()));
         let size = std::fs::metadata(path).map_err(|e| in_file(e.to_string()))?.len();
-        // Two digits for each byte, of two bytes each in UTF-16, and room for blanks.
+        // Two digits for each byte, of two bytes each in UTF-16, and space for blanks.
         if size > 8 * Self::LENGTH_MAX as u64 {
             return Err(in_file(format!("{size} bytes are too many for a secret")));
         }

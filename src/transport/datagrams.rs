@@ -53,7 +53,7 @@ impl Datagrams {
 pub struct DatagramReport {
     /// How many were given to links.
     pub sent: u64,
-    /// How many times an older one that was not sent yet had to make room for a new one.
+    /// How many times an older one that was not sent yet had to make space for a new one.
     pub displaced: u64,
     /// How many were not sent because datagrams had taken a link for themselves for too long.
     pub held_back: u64,
@@ -158,14 +158,14 @@ pub(super) fn send(
         return Err(Error::NotSent { reason: format!("no link to {} is up", peer.address) });
     };
     body.put_u8(encode(class));
-    let room = link.connection.datagram_send_buffer_space();
-    if !link.pace.lock().admits(Instant::now(), room >= link.datagram_room) {
+    let space = link.connection.datagram_send_buffer_space();
+    if !link.pace.lock().admits(Instant::now(), space >= link.datagram_space) {
         count(&shared.mail.held_back);
         return Err(Error::NotSent {
             reason: "the link is left to streams for a while".to_owned(),
         });
     }
-    if room < body.len() {
+    if space < body.len() {
         count(&shared.mail.displaced);
     }
     let sent = link.connection.send_datagram(body.freeze());

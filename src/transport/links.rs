@@ -39,7 +39,7 @@ pub(super) struct Link {
     /// Whether datagrams may be sent now.
     pub(super) pace: Mutex<Pace>,
     /// How many bytes of datagrams may wait when none does.
-    pub(super) datagram_room: usize,
+    pub(super) datagram_space: usize,
 }
 
 /// What a dial has found at an address.
@@ -203,8 +203,9 @@ async fn connect(shared: &Shared, peer: &Peer) -> Result<Link, Error> {
     let connection = connecting.await.map_err(|e| close::of_dial(&e, address))?;
     match greet(shared, &connection, address, peer.id).await {
         Ok((remote, version, terms)) => {
-            let (pace, datagram_room) = (Mutex::default(), connection.datagram_send_buffer_space());
-            Ok(Link { connection, remote, version, terms, pace, datagram_room })
+            let (pace, datagram_space) =
+                (Mutex::default(), connection.datagram_send_buffer_space());
+            Ok(Link { connection, remote, version, terms, pace, datagram_space })
         }
         Err(Error::Closed { reason }) => Err(unreachable(reason)),
         Err(error) => {

@@ -345,7 +345,7 @@ impl Transport {
         self.0.0.mail.report()
     }
 
-    /// Gives lanes for messages that may be lost: pushed without waiting, dropped when a peer is slow or not there.
+    /// Gives send queues for messages that may be lost: pushed without waiting, dropped when a peer is slow or not there.
     #[must_use]
     pub fn send_queues(&self, purpose: Purpose) -> SendQueues {
         SendQueues::new(Arc::clone(&self.0.0), purpose)

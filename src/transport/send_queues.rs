@@ -1,11 +1,11 @@
 //! Messages that may be lost, to many peers: pushed without waiting, written when there is a link.
 //!
 //! ```text
-//! push ──► lane of the peer (bounded, drops when full) ──task: dial, write──► stream of frames
+//! push ──► queue of the peer (bounded, drops when full) ──task: dial, write──► stream of frames
 //!                └── the peer cannot be reached: drops for a while, then ends and may begin anew
 //! ```
 //!
-//! Owns the lanes. Does not repeat anything. Invariant: a push neither waits nor fails, whatever the peer does.
+//! Owns the queues. Does not repeat anything. Invariant: a push neither waits nor fails, whatever the peer does.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,14 +23,14 @@ use super::{Error, Peer, Purpose, Shared};
 
 /// How many messages wait for one peer.
 const QUEUE_MAX: usize = 64;
-/// How many peers have a lane at once.
+/// How many peers have a queue at once.
 const QUEUES_MAX: usize = 4_096;
 /// For how long messages to a peer that could not be reached are dropped.
 const PAUSE_UNREACHABLE: Duration = Duration::from_millis(500);
 /// For how long messages to a peer that refused are dropped; only an operator can change its mind.
 const PAUSE_REFUSED: Duration = Duration::from_secs(5);
 
-/// Lanes for one purpose, one to each peer that something was pushed to. They end with the transport.
+/// Send queues for one purpose, one to each peer that something was pushed to. They end with the transport.
 pub struct SendQueues {
     shared: Arc<Shared>,
     purpose: Purpose,
@@ -70,7 +70,7 @@ impl SendQueues {
     }
 }
 
-/// Keeps one lane until its peer is gone; if it never was there, leaves it alone for a while.
+/// Keeps one queue until its peer is gone; if it never was there, leaves it alone for a while.
 async fn run(
     shared: Arc<Shared>,
     purpose: Purpose,

@@ -19,7 +19,7 @@ use quinn::{AsyncUdpSocket, UdpPoller};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 
-/// How long a sender pauses that cannot listen for room, because the process has no file descriptor left.
+/// How long a sender pauses that cannot listen for space, because the process has no file descriptor left.
 const PAUSE: Duration = Duration::from_millis(1);
 
 /// A socket that is watched for arrivals alone.
@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 pub(super) struct QuietSocket {
     socket: AsyncFd<UdpSocket>,
     state: UdpSocketState,
-    /// Whether a packet has found no room, and nobody has seen room since.
+    /// Whether a packet has found no space, and nobody has seen space since.
     is_full: AtomicBool,
 }
 
@@ -46,14 +46,14 @@ impl QuietSocket {
         Ok(Self { socket, state, is_full: AtomicBool::new(false) })
     }
 
-    /// Waits for room to send, through a second descriptor that lives only as long.
-    async fn room(self: Arc<Self>) {
+    /// Waits for space to send, through a second descriptor that lives only as long.
+    async fn space(self: Arc<Self>) {
         let second = self.socket.get_ref().try_clone();
-        let has_room = match second.and_then(|it| watch(it, Interest::WRITABLE)) {
+        let has_space = match second.and_then(|it| watch(it, Interest::WRITABLE)) {
             Ok(second) => second.writable().await.is_ok(),
             Err(_) => false,
         };
-        if !has_room {
+        if !has_space {
             tokio::time::sleep(PAUSE).await;
         }
         self.is_full.store(false, Ordering::Relaxed);
@@ -62,7 +62,7 @@ impl QuietSocket {
 
 impl AsyncUdpSocket for QuietSocket {
     fn create_io_poller(self: Arc<Self>) -> Pin<Box<dyn UdpPoller>> {
-        Box::pin(Sender { socket: self, room: None })
+        Box::pin(Sender { socket: self, space: None })
     }
 
     fn try_send(&self, transmit: &Transmit<'_>) -> io::Result<()> {
@@ -111,10 +111,10 @@ impl AsyncUdpSocket for QuietSocket {
     }
 }
 
-/// One connection's wait for room to send.
+/// One connection's wait for space to send.
 struct Sender {
     socket: Arc<QuietSocket>,
-    room: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
+    space: Option<Pin<Box<dyn Future<Output = ()> + Send + Sync>>>,
 }
 
 impl fmt::Debug for Sender {
@@ -125,11 +125,13 @@ impl fmt::Debug for Sender {
 
 impl UdpPoller for Sender {
     fn poll_writable(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let Self { socket, room } = self.get_mut();
+        let Self { socket, space } = self.get_mut();
         if socket.is_full.load(Ordering::Relaxed) {
-            ready!(room.get_or_insert_with(|| Box::pin(Arc::clone(socket).room())).poll_unpin(cx));
+            ready!(
+                space.get_or_insert_with(|| Box::pin(Arc::clone(socket).space())).poll_unpin(cx)
+            );
         }
-        *room = None;
+        *space = None;
         Poll::Ready(Ok(()))
     }
 }
@@ -169,7 +171,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_senders_wait_while_the_socket_is_full_and_go_on_when_it_has_room() {
+    async fn all_senders_wait_while_the_socket_is_full_and_go_on_when_it_has_space() {
         let socket = socket();
         let mut senders = [(); 2].map(|()| Arc::clone(&socket).create_io_poller());
         socket.is_full.store(true, Ordering::Relaxed);
@@ -177,8 +179,8 @@ mod tests {
             assert!(poll_fn(|cx| sender.as_mut().poll_writable(cx)).now_or_never().is_none());
         }
         for sender in &mut senders {
-            let room = poll_fn(|cx| sender.as_mut().poll_writable(cx));
-            timeout(PATIENCE, room).await.unwrap().unwrap();
+            let space = poll_fn(|cx| sender.as_mut().poll_writable(cx));
+            timeout(PATIENCE, space).await.unwrap().unwrap();
         }
         assert!(!socket.is_full.load(Ordering::Relaxed));
     }

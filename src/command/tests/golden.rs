@@ -28,7 +28,7 @@ use crate::time::{Timestamp, UnixOffset};
 /// What a line begins with that is no request: a value made by [`values`].
 const MADE: char = '@';
 
-/// Those of them that are commands: a door or the node makes them.
+/// Those of them that are commands: the Redis port or the node makes them.
 const COMMANDS: &[&str] = &[
     "@bridge",
     "@claim",

@@ -118,7 +118,7 @@ impl<'a> Intake<'a> {
         let Some(outbox) = &input.outbox else {
             return Err("the way into the engine is closed".to_owned());
         };
-        // When the lane has ended, it says why by its own end.
+        // If the engine's input has closed, its task reports why.
         let _ended = outbox.send(request).await;
         Ok(())
     }

@@ -197,7 +197,7 @@ pub trait Witness: fmt::Debug + Send + Sync {
     fn look(&self, index: u64) -> Look;
 }
 
-/// Where a part of this room tells its witness, if there is one.
+/// Where a part of this module tells its witness, if there is one.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Stand(Arc<OnceLock<Arc<dyn Witness>>>);
 

@@ -63,8 +63,8 @@ async fn enqueue(
         return Err(Error::TooLarge { size: bytes, limit: shared.submission_max });
     }
     let submission = Submission { requests, bytes, deadline, done };
-    let room = timeout_at(deadline, submissions.send(submission)).await;
-    room.map_err(|_| Error::TryAgain)?.map_err(|_| Error::Stopped)?;
+    let space = timeout_at(deadline, submissions.send(submission)).await;
+    space.map_err(|_| Error::TryAgain)?.map_err(|_| Error::Stopped)?;
     // It may stand in the leader's log, though this node has stopped.
     replies.await.map_err(|_| Error::Unknown)?
 }

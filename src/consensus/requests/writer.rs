@@ -93,7 +93,7 @@ impl Writer {
         let mut incoming = Vec::new();
         let mut leaders = Some(shared.replica.raft().server_metrics());
         loop {
-            let room = shared.replica.config.queue_max.saturating_sub(self.held.len());
+            let space = shared.replica.config.queue_max.saturating_sub(self.held.len());
             let is_calm = self.is_calm();
             tokio::select! {
                 () = shared.replica.state.pending.changed.notified() => self.retry = RETRY,
@@ -113,7 +113,7 @@ impl Writer {
                     self.retry = self.retry.saturating_mul(2).min(TICK);
                     continue;
                 }
-                count = self.queue.recv_many(&mut incoming, room), if room > 0 => {
+                count = self.queue.recv_many(&mut incoming, space), if space > 0 => {
                     if count == 0 {
                         return;
                     }
@@ -227,7 +227,7 @@ impl Writer {
         }));
     }
 
-    /// Makes batches of what is held, as far as there is a way and room on it.
+    /// Makes batches of what is held, as far as there is a way and space on it.
     fn send(&mut self) {
         let shared = Arc::clone(&self.shared);
         let (pending, config) = (&shared.replica.state.pending, &shared.replica.config);

@@ -1,4 +1,4 @@
-//! The clients of this node whose writes can go with them: the connections at its doors.
+//! The clients of this node whose writes can go with them: the connections at its ports.
 //!
 //! Owns their numbers, which are never given twice while the process lives, and which of them have ended and are to be
 //! released in the replicated state. Invariant: a client that has bound a write is released after it has ended, whatever

@@ -61,7 +61,7 @@ pub(crate) fn channel() -> (Outbox, mpsc::Receiver<Notice>) {
 }
 
 impl Outbox {
-    /// Puts a notice, if there is room.
+    /// Puts a notice, if there is space.
     pub(crate) fn put(&mut self, notice: Notice) {
         if self.missed > 0 {
             match self.sender.try_send(Notice::Missed { count: self.missed }) {

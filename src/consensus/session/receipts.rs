@@ -1,7 +1,7 @@
 //! What clients of this node took off lists by a blocking pop, and whether they have it.
 //!
 //! Owns the receipts and what is still to be told of them to the replicated state, which holds the elements until then.
-//! Does not know how a client confirms: a door does. Invariant: each wait that this node has begun is confirmed or
+//! Does not know how a client confirms: a port does. Invariant: each wait that this node has begun is confirmed or
 //! abandoned, whatever becomes of its caller, unless its session ends first, which gives everything back.
 
 use std::sync::Arc;

@@ -75,7 +75,7 @@ impl<T: Clone> Chunks<T> {
     pub(crate) fn push_back(&mut self, element: T) {
         match self {
             Self::One(chunk) if chunk.len() < CHUNK => {
-                make_room(chunk);
+                make_space(chunk);
                 chunk.push_back(element);
             }
             Self::One(chunk) => {
@@ -84,7 +84,7 @@ impl<T: Clone> Chunks<T> {
             Self::Many(chunks) => match chunks.back_mut().filter(|last| last.len() < CHUNK) {
                 Some(last) => {
                     let last = Arc::make_mut(last);
-                    make_room(last);
+                    make_space(last);
                     last.push_back(element);
                 }
                 None => chunks.push_back(Arc::new([element].into())),
@@ -95,7 +95,7 @@ impl<T: Clone> Chunks<T> {
     pub(crate) fn push_front(&mut self, element: T) {
         match self {
             Self::One(chunk) if chunk.len() < CHUNK => {
-                make_room(chunk);
+                make_space(chunk);
                 chunk.push_front(element);
             }
             Self::One(chunk) => {
@@ -104,7 +104,7 @@ impl<T: Clone> Chunks<T> {
             Self::Many(chunks) => match chunks.front_mut().filter(|first| first.len() < CHUNK) {
                 Some(first) => {
                     let first = Arc::make_mut(first);
-                    make_room(first);
+                    make_space(first);
                     first.push_front(element);
                 }
                 None => chunks.push_front(Arc::new([element].into())),
@@ -155,7 +155,7 @@ impl<T: Clone> Chunks<T> {
             _ if place >= self.len() => return self.push_back(element),
             _ if place == 0 => return self.push_front(element),
             Self::One(chunk) if chunk.len() < CHUNK => {
-                make_room(chunk);
+                make_space(chunk);
                 return chunk.insert(place, element);
             }
             Self::One(chunk) => {
@@ -167,13 +167,13 @@ impl<T: Clone> Chunks<T> {
         };
         let (number, place) = Self::spot(chunks, place);
         let mut carried = Some((place, element));
-        // What a full chunk has no room for goes to the front of the next one.
+        // What a full chunk has no space for goes to the front of the next one.
         for chunk in chunks.range_mut(number..) {
             let Some((place, element)) = carried.take() else { return };
             let chunk = Arc::make_mut(chunk);
             carried =
                 if chunk.len() < CHUNK { None } else { chunk.pop_back() }.map(|last| (0, last));
-            make_room(chunk);
+            make_space(chunk);
             chunk.insert(place, element);
         }
         if let Some((_, element)) = carried {
@@ -247,9 +247,9 @@ impl<T: Clone> Chunks<T> {
     }
 }
 
-/// Makes room for one more element, and for no more than a chunk has. Most collections are small, and what is reserved for
+/// Makes space for one more element, and for no more than a chunk has. Most collections are small, and what is reserved for
 /// elements that never come counts.
-fn make_room<T>(chunk: &mut Chunk<T>) {
+fn make_space<T>(chunk: &mut Chunk<T>) {
     let len = chunk.len();
     if len == chunk.capacity() {
         chunk.reserve_exact((len / 2).min(CHUNK.saturating_sub(len)).max(1));

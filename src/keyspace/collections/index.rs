@@ -42,7 +42,7 @@ impl Mark {
     }
 }
 
-/// A mark, and the place of its entry. There is room for 2^36 places, whose entries would take over 2 TiB.
+/// A mark, and the place of its entry. There is space for 2^36 places, whose entries would take over 2 TiB.
 #[derive(Clone, Copy, Debug)]
 struct Slot(u64);
 

@@ -115,7 +115,7 @@ impl<T: Copy> Ranks<T> {
     fn insert_within(&mut self, rank: usize, item: T) -> Option<Self> {
         match self {
             Self::Leaf(items) if items.len() < LEAF => {
-                make_room(items, LEAF);
+                make_space(items, LEAF);
                 items.insert(rank.min(items.len()), item);
                 None
             }
@@ -137,7 +137,7 @@ impl<T: Copy> Ranks<T> {
                 branch.first = part.first()?;
                 branch.len = branch.len + 1 - behind.as_ref().map_or(0, |behind| behind.len);
                 let behind = behind?;
-                make_room(branches, FORK + 1);
+                make_space(branches, FORK + 1);
                 branches.insert(number + 1, behind);
                 let half = if number == last { FORK } else { FORK / 2 };
                 (branches.len() > FORK).then(|| Self::Fork(branches.split_off(half)))
@@ -230,7 +230,7 @@ fn spot<T>(branches: &[Branch<T>], mut rank: usize, end: usize) -> Option<(usize
     })
 }
 
-/// Unites a branch that has become small with a neighbour, if there is room for both.
+/// Unites a branch that has become small with a neighbour, if there is space for both.
 fn unite<T: Copy>(branches: &mut Vec<Branch<T>>, number: usize) {
     let fill = |number: usize| branches.get(number).map(|branch| branch.part.fill());
     if fill(number).is_none_or(|fill| fill >= 16) {
@@ -246,8 +246,8 @@ fn unite<T: Copy>(branches: &mut Vec<Branch<T>>, number: usize) {
     }
 }
 
-/// Makes room for one more, and for no more than there may be.
-fn make_room<T>(items: &mut Vec<T>, most: usize) {
+/// Makes space for one more, and for no more than there may be.
+fn make_space<T>(items: &mut Vec<T>, most: usize) {
     let len = items.len();
     if len == items.capacity() {
         items.reserve_exact((len / 2).min(most.saturating_sub(len)).max(1));

@@ -169,7 +169,7 @@ fn in_order(
     wanted: Range<usize>,
     is_descending: bool,
 ) -> Found {
-    // To make room later would copy all that is there at once.
+    // To make space later would copy all that is there at once.
     let mut heap = BinaryHeap::with_capacity(elements.size_hint().1.unwrap_or(0));
     let (mut came, mut given) = (0_usize, 0_usize);
     let mut rest = Vec::new();

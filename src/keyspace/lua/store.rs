@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_oldest_scripts_make_room() {
+    fn the_oldest_scripts_make_space() {
         let mut scripts = ScriptStore::default();
         let body = |number: usize| Bytes::from(format!("return {number}"));
         for number in 0..KEPT_MAX + 10 {

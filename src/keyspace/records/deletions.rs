@@ -25,7 +25,7 @@ pub(crate) struct Deletions {
     forgotten_up_to: u64,
 }
 
-/// What a snapshot keeps of them: the floor and the order; the rest follows from it.
+/// What a snapshot keeps: `forgotten_up_to` and the order. The rest is derived.
 #[derive(Serialize, Deserialize)]
 struct StoredDeletions(u64, VecDeque<(u64, u64)>);
 

@@ -96,7 +96,7 @@ impl Stream {
                 self.bytes += block.bytes.len() - before;
                 return self.note_push(id);
             }
-            // It grows no more. One that is shared has no room to spare.
+            // It grows no more. One that is shared has no space to spare.
             if let Some(block) = Arc::get_mut(block) {
                 block.bytes.shrink_to_fit();
             }

@@ -1,4 +1,4 @@
-//! Runs requests against a bare keyspace and shows the replies as text, for the tests of this room.
+//! Runs requests against a bare keyspace and shows the replies as text, for the tests of this module.
 //!
 //! Owns how a test writes a request (`SET k "a b" EX 10`) and reads a reply (`+OK`, `:1`, `$v`, `nil`, `*[…]`, `-ERR …`).
 //! Does not know RESP. Invariant: time moves only by [`Runner::wait`].

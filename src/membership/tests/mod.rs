@@ -210,7 +210,7 @@ async fn the_end_of_the_gossip_is_told_and_facts_are_bounded() {
 async fn more_dead_starts_than_a_message_holds_do_not_end_the_gossip() {
     let network = Network::default();
     let [one, two, _three] = three(&network).await;
-    // Each message leaves room, and their nodes together do not.
+    // Each message leaves space, and their nodes together do not.
     for first in [0x10_000, 0x20_000, 0x30_000] {
         let syn = digest::tests::syn("game", first, 600);
         one.membership.receive(address(9), &syn).unwrap();

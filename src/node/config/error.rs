@@ -23,7 +23,7 @@ pub enum Error {
     /// A URL that cannot be used. The text never has its secret.
     #[error("QUORATE_URL: {0}")]
     Url(String),
-    /// What a room refuses in its own table; the text begins with the table's name.
+    /// What a module refuses in its own table; the text begins with the table's name.
     #[error("{0}")]
     Room(String),
     /// A value that is not allowed whatever the other keys say.

@@ -33,7 +33,7 @@ use crate::transport::{self, Credentials, Secret};
 /// The settings of a node, without its ports. [`Ports::read`](crate::adapters::Ports::read) reads a file with them.
 pub type Config = File<Unread, Unread>;
 
-/// A whole configuration: the node's tables, and those of its doors, whose types the program hands in.
+/// A whole configuration: the node's tables, and those of its ports, whose types the program hands in.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(
     deny_unknown_fields,
@@ -57,11 +57,11 @@ pub struct File<R, H> {
     pub scripts: scripts::Config,
     /// Messages to listeners.
     pub pubsub: pubsub::Config,
-    /// The bridge to a Redis. Like the doors, it is started by the program and not by the node.
+    /// The bridge to a Redis. Like the ports, it is started by the program and not by the node.
     pub bridge: BridgeConfig,
-    /// The Redis door.
+    /// The Redis port.
     pub resp: R,
-    /// The door for health, status and metrics.
+    /// The port for health, status and metrics.
     pub http: H,
 }
 
@@ -112,7 +112,7 @@ where
 }
 
 impl<R, H> File<R, H> {
-    /// Takes the tables of the doors out.
+    /// Takes the tables of the ports out.
     pub fn split(self) -> (Config, R, H) {
         let Self {
             bind,

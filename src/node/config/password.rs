@@ -1,4 +1,4 @@
-//! What somebody must know to pass a door of the node.
+//! What somebody must know to pass a port of the node.
 //!
 //! Owns the comparison and the file that holds it. Does not ask anybody. Invariant: it is shown nowhere, and how long a comparison
 //! takes does not tell where two texts differ.

@@ -30,7 +30,7 @@ pub(super) struct WriteGuard<'a> {
 }
 
 impl Order {
-    /// Begins a write of a room.
+    /// Begins a write of a module.
     pub(super) fn begin(&self, room_id: &str) -> WriteGuard<'_> {
         let mut state = self.state.lock();
         state.last = state.last.saturating_add(1);

@@ -164,7 +164,7 @@ fn find<'a>(fields: &'a Fields, name: &str) -> Option<&'a Scalar> {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase", default)]
 pub struct Listing {
-    /// How many clients are in the room.
+    /// How many clients are in the module.
     pub clients: u32,
     /// How many there may be; none if there is no limit, which is `null` in the text.
     pub max_clients: Option<u32>,
@@ -172,7 +172,7 @@ pub struct Listing {
     pub locked: bool,
     /// Whether it is found by its id only.
     pub private: bool,
-    /// What the room tells about itself.
+    /// What the module tells about itself.
     pub metadata: Value,
     /// When it was created, as RFC 3339 text.
     pub created_at: String,

@@ -27,7 +27,7 @@ pub(crate) struct Track {
     /// The same by their numbers.
     channels: BTreeMap<u64, (Kind, Bytes)>,
     channels_max: usize,
-    /// What is below and to a channel that is not remembered may be older than one that came.
+    /// A lower number on a forgotten channel may be older than a message that has passed.
     lowest: u64,
     pub(crate) counts: Counts,
 }

@@ -1,7 +1,7 @@
 //! The bytes of an unreliable message.
 //!
 //! ```text
-//! generation u64 | lane u64 | number u64 | position u64 | kind u8 | channel length u16 | channel | payload      big-endian
+//! generation u64 | peer stream u64 | number u64 | position u64 | kind u8 | channel length u16 | channel | payload      big-endian
 //! ```
 //!
 //! Owns them. Does not send them. Invariant: no bytes from a peer make decoding panic, and what is decoded shares the
@@ -21,7 +21,7 @@ pub const UNRELIABLE_MAX: usize = 1_100;
 
 const _: () = assert!(HEADER + UNRELIABLE_MAX <= DATAGRAM_MAX);
 
-/// Whose numbers a message has: those of one lane of one start of the publisher. The greater one is the later one.
+/// Whose numbers a message has: those of one peer stream of one start of the publisher. The greater one is the later one.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Source {
     pub(crate) generation: u64,
@@ -41,7 +41,7 @@ pub(crate) struct Unreliable {
     pub(crate) payload: Bytes,
 }
 
-/// Encodes a message with room for what the transport adds. Channel and payload are no larger than [`UNRELIABLE_MAX`].
+/// Encodes a message with space for what the transport adds. Channel and payload are no larger than [`UNRELIABLE_MAX`].
 pub(super) fn encode(
     source: Source,
     number: u64,

@@ -25,9 +25,9 @@ pub(crate) struct WayBack {
 }
 
 impl WayBack {
-    /// Makes one in which `room` bytes of answers may wait.
-    pub(crate) fn new(room: u64) -> Self {
-        Self { answers: Arc::new(Outbox::new(room)), grafting: Notify::new() }
+    /// Makes one in which `space` bytes of answers may wait.
+    pub(crate) fn new(space: u64) -> Self {
+        Self { answers: Arc::new(Outbox::new(space)), grafting: Notify::new() }
     }
 }
 
@@ -45,7 +45,7 @@ pub(crate) enum Fault {
     #[error("acknowledgement of graft {0}, which is not under way")]
     UnknownGraft(u64),
     #[error("no room for an acknowledgement")]
-    NoRoom,
+    NoSpace,
 }
 
 /// Judges the names that a peer has sent.
@@ -95,9 +95,9 @@ impl State {
     }
 
     fn acknowledge(&self, peer: NodeId, id: u64) -> Result<(), Fault> {
-        let peer_stream = self.peer_streams.get(&peer).ok_or(Fault::NoRoom)?;
+        let peer_stream = self.peer_streams.get(&peer).ok_or(Fault::NoSpace)?;
         let control = Control::Grafted { attempt: peer_stream.attempt, id };
-        if peer_stream.outbox.push_urgent(&control) { Ok(()) } else { Err(Fault::NoRoom) }
+        if peer_stream.outbox.push_urgent(&control) { Ok(()) } else { Err(Fault::NoSpace) }
     }
 
     fn graft(&self, publisher: NodeId, id: u64, names: Vec<Name>) {
@@ -151,7 +151,7 @@ impl State {
         }
     }
 
-    /// Forgets a peer that has no lane any more, unless its stream is still heard.
+    /// Forgets an unlinked peer, unless its incoming stream is still open.
     pub(crate) fn forget(&mut self, publisher: NodeId) {
         let gap = self.arrivals.forget(publisher);
         self.tell_all(publisher, gap);
@@ -208,7 +208,7 @@ impl State {
         if !names.is_empty()
             && let Some(way_back) = self.ways_back.get(&publisher)
         {
-            // One that has no room leaves the publisher sending.
+            // One that has no space leaves the publisher sending.
             let _full = way_back.answers.push_control(&Control::Prune { names });
         }
     }

@@ -15,7 +15,7 @@
 //! Why it holds: (1) What a publisher withholds from a peer is always among what that peer has noted about it: the note is made
 //! before the prune is said, no prune is said of a name while a graft of it is under way, and a note goes only with the
 //! acknowledgement, or with a newer stream. (2) A publisher forgets a peer's prunes when a stream to it ends and before one begins, so
-//! that a newer stream withholds nothing. (3) The acknowledgement goes by the lane, so what is published behind it comes behind it.
+//! that a newer stream withholds nothing. (3) The acknowledgement goes by the peer stream, so what is published behind it comes behind it.
 //! (4) A note about a publisher whose stream has broken stays until there is a newer one: who subscribes meanwhile is not held
 //! up, but is told at once that the link is broken, and again when it is back, for nobody knows what was withheld between.
 //!
@@ -48,7 +48,7 @@ pub(super) struct Ticket(u64);
 /// What happens around the peers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Event<'a> {
-    /// A stream of the lane to this peer is about to begin, or has ended, or the lane is gone.
+    /// A QUIC stream to this peer is about to begin or has ended, or the peer is unlinked.
     Unpruned(NodeId),
     /// This peer has no listeners to these.
     Pruned { peer: NodeId, names: Vec<Name> },
@@ -75,7 +75,7 @@ pub(super) enum Event<'a> {
 /// What is to be done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Action {
-    /// Put this on the lane, behind all that waits there, or break the stream.
+    /// Put this on the peer stream, behind all that waits there, or break the stream.
     Acknowledge { peer: NodeId, id: u64 },
     /// Say on the way back of the publisher's stream that nobody listens to this.
     Prune { publisher: NodeId, name: Name },

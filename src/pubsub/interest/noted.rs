@@ -17,8 +17,8 @@ use crate::pubsub::subscribers::table::SubscriberId;
 
 /// After how many times as many unwanted messages a publisher that goes on is told again: it has forgotten.
 const AGAIN: u32 = 64;
-/// The share of the notes that makes room when there is none.
-const ROOM_SHARE: usize = 64;
+/// The share of the notes that makes space when there is none.
+const SPACE_SHARE: usize = 64;
 
 /// What is pruned where.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ pub(super) struct Noted {
     tickets: BTreeMap<Ticket, usize>,
     /// The last number given to a graft or a ticket.
     last_number: u64,
-    /// Where making room goes on.
+    /// Where making space goes on.
     hand: Option<Name>,
 }
 
@@ -165,7 +165,7 @@ impl Noted {
         }
         let more = if notes.is_some() { 0 } else { channel.len() as u64 };
         if self.notes >= limits.prunes || self.bytes.saturating_add(more) > limits.bytes {
-            return self.make_room();
+            return self.make_space();
         }
         let actions = prune();
         let notes = self.space_mut(kind).entry(Bytes::copy_from_slice(channel)).or_default();
@@ -179,7 +179,7 @@ impl Noted {
     }
 
     /// Grafts some channels that nobody waits for, unless that is under way.
-    fn make_room(&mut self) -> Vec<Action> {
+    fn make_space(&mut self) -> Vec<Action> {
         if self
             .grafts
             .values()
@@ -188,7 +188,7 @@ impl Noted {
             return Vec::new();
         }
         let names = self.channels.len() + self.sharded.len();
-        let share = self.notes.div_ceil(ROOM_SHARE).min(names);
+        let share = self.notes.div_ceil(SPACE_SHARE).min(names);
         let from = self.hand.take();
         let mut chosen: BTreeMap<NodeId, Vec<Name>> = BTreeMap::new();
         let mut last = None;

@@ -59,7 +59,7 @@ impl PeerPrunes {
         &pruners.peers
     }
 
-    /// Notes a peer's prune, and forgets others if there is no room.
+    /// Notes a peer's prune, and forgets others if there is no space.
     pub(super) fn insert(&mut self, limits: Limits, peer: NodeId, name: Name) {
         let size = name.1.len() as u64;
         let entry = self.channels.entry(name);

@@ -8,7 +8,7 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use crate::ids::NodeId;
 use crate::pubsub::Kind;
 
-/// How many counts stand together; the one that was not raised for the longest makes room.
+/// How many counts stand together; the one that was not raised for the longest makes space.
 const WAYS: usize = 4;
 /// How many such rows there are: 256 KiB in all.
 const ROWS: usize = 4_096;

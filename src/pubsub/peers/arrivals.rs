@@ -51,7 +51,7 @@ pub(crate) struct Gap {
 }
 
 impl Gap {
-    /// What may be missing of a lane that has ended.
+    /// What may be missing of a peer stream that has ended.
     pub(crate) const UNKNOWN: Self = Self { count: None };
 }
 
@@ -65,8 +65,8 @@ pub(crate) enum End {
 }
 
 impl Arrivals {
-    /// Begins to hear a stream instead of the one before. A later stream of the same lane shows what the break has cost.
-    /// Of another lane, or after another start of the publisher, nobody knows what is missing, unless the one before was ended
+    /// Begins to hear a stream instead of the one before. A later QUIC stream of the same peer stream shows what the break has cost.
+    /// On another peer stream, or after a restart of the publisher, the losses are unknown, unless the one before was ended
     /// cleanly and this one is heard from its first message on.
     pub(crate) fn open(
         &mut self,

@@ -106,12 +106,12 @@ impl Outbox {
         let size =
             |frames: &[Bytes]| frames.iter().map(|it| OVERHEAD + it.len() as u64).sum::<u64>();
         let mut waiting = self.waiting.lock();
-        let room = if self.is_open() { self.limit.saturating_sub(waiting.bytes) } else { 0 };
-        let is_cut = room < size(frames);
+        let space = if self.is_open() { self.limit.saturating_sub(waiting.bytes) } else { 0 };
+        let is_cut = space < size(frames);
         let (mut kept, mut bytes) = (0, 0);
         for (number, frame) in (waiting.next..).zip(frames) {
             bytes += size(std::slice::from_ref(frame));
-            if bytes > room {
+            if bytes > space {
                 break;
             }
             // The frames share their memory: some of them must not keep all of it.
@@ -134,7 +134,7 @@ impl Outbox {
         self.push_within(self.limit, wire::control(control))
     }
 
-    /// Appends a control frame that must not be missing, for which there is some room beyond the limit.
+    /// Appends a control frame that must not be missing, for which there is some space beyond the limit.
     pub(crate) fn push_urgent(&self, control: &Control) -> bool {
         self.push_within(self.limit.saturating_add(URGENT_MAX), wire::control(control))
     }

@@ -1,4 +1,4 @@
-//! This node's lane to one peer: a stream that is opened again whenever it breaks, until the peer is unlinked.
+//! This node's peer stream to one peer: a stream that is opened again whenever it breaks, until the peer is unlinked.
 //!
 //! ```text
 //! link ──► Dialling ──hello sent──► Up ──broken──► pause ──► Dialling …          unlink or stop: end
@@ -25,13 +25,13 @@ use crate::pubsub::interest::effect::{self, Fault};
 use crate::pubsub::{datagram, requests};
 use crate::transport::{self, Class, FrameReceiver, FrameSender, Peer, Purpose, Transport};
 
-/// What streams of this room are for. Messages belong to no group and no formation.
+/// What streams of this module are for. Messages belong to no group and no formation.
 pub(crate) const PURPOSE: Purpose =
     Purpose { class: Class::Publish, group: GroupId(0), formation: FormationId::NONE };
 
-/// How long a lane that only the peer itself has asked for is dialled in vain.
+/// How long a peer stream that only the peer itself has asked for is dialled in vain.
 const UNCONFIRMED_MAX: Duration = Duration::from_secs(10);
-/// How long a finished lane waits until its peer has received everything.
+/// How long a finished peer stream waits until its peer has received everything.
 const FINISH_MAX: Duration = Duration::from_secs(1);
 
 /// How this node reaches its peers.
@@ -42,7 +42,7 @@ pub(crate) struct Links {
     pub(crate) generation: u64,
 }
 
-/// What the tables know about a lane.
+/// What the tables know about a peer stream.
 #[derive(Debug)]
 pub(crate) struct PeerStream {
     pub(crate) outbox: Arc<Outbox>,
@@ -93,7 +93,7 @@ impl PeerStream {
 }
 
 impl Hub {
-    /// Begins a lane to a peer, or brings its address up to date; none when this node is alone or has stopped.
+    /// Begins a peer stream, or brings its address up to date; none when this node is alone or has stopped.
     pub(crate) fn link(
         self: &Arc<Self>,
         peer: NodeId,
@@ -120,7 +120,7 @@ impl Hub {
             peer_stream.is_confirmed |= is_confirmed;
             return Some(Arc::clone(&peer_stream.outbox));
         }
-        // What was published before this lane began is number 0, all of it.
+        // What was published before this peer stream began is number 0, all of it.
         let first = u64::from(state.traffic.published > 0);
         let limit = self.config.outbox_max.as_u64();
         let outbox = Arc::new(Outbox::beginning_with(first, limit));
@@ -146,7 +146,7 @@ impl Hub {
         Some(outbox)
     }
 
-    /// Ends the lane to a peer.
+    /// Ends a peer stream.
     pub(crate) fn unlink(&self, peer: NodeId) {
         self.state().unlink(peer);
     }
@@ -191,7 +191,7 @@ impl State {
         self.questions.lost(peer);
     }
 
-    /// Gives the lane that `outbox` belongs to, unless another one has taken its place.
+    /// Gives the peer stream that `outbox` belongs to, unless another one has taken its place.
     fn peer_stream(&mut self, peer: NodeId, outbox: &Arc<Outbox>) -> Option<&mut PeerStream> {
         self.peer_streams
             .get_mut(&peer)
@@ -231,7 +231,7 @@ impl State {
     }
 }
 
-/// One lane from its beginning to its end.
+/// One peer stream from its beginning to its end.
 async fn run(hub: Arc<Hub>, peer: NodeId, outbox: Arc<Outbox>) {
     let mut pause = hub.config.redial_min;
     let mut last_up = Instant::now();
@@ -245,7 +245,7 @@ async fn run(hub: Arc<Hub>, peer: NodeId, outbox: Arc<Outbox>) {
         match ended {
             Ok(()) => return,
             Err(Ended { was_up, reason }) => {
-                tracing::debug!(%peer, was_up, "lane broke: {reason}");
+                tracing::debug!(%peer, was_up, "peer stream broke: {reason}");
                 if was_up {
                     last_up = Instant::now();
                     if opened.elapsed() > hub.config.redial_max {
@@ -272,7 +272,7 @@ struct Ended {
     reason: transport::Error,
 }
 
-/// One stream of a lane. Gives `Ok` when the lane has nothing more to send.
+/// One QUIC stream of a peer stream. Gives `Ok` when there is nothing more to send.
 async fn stream(hub: &Arc<Hub>, peer: NodeId, outbox: &Arc<Outbox>) -> Result<(), Ended> {
     let down = |reason| Ended { was_up: false, reason };
     let Some(links) = &hub.links else { return Ok(()) };
@@ -323,7 +323,9 @@ async fn read(
     loop {
         let frame = match receiver.receive().await {
             Ok(Some(frame)) => frame,
-            Ok(None) => return transport::Error::Malformed { what: "end of a lane's answers" },
+            Ok(None) => {
+                return transport::Error::Malformed { what: "end of a peer stream's answers" };
+            }
             Err(error) => return error,
         };
         let taken = match wire::decode(frame) {
@@ -334,19 +336,19 @@ async fn read(
             }
             Ok(Frame::Message(_) | Frame::Request(_)) => Err(Fault::Misplaced),
             Err(error) => {
-                tracing::warn!(%peer, "broke the lane: {error}");
-                return transport::Error::Malformed { what: "answer on a lane" };
+                tracing::warn!(%peer, "broke the peer stream: {error}");
+                return transport::Error::Malformed { what: "answer on a peer stream" };
             }
         };
         if let Err(fault) = taken {
-            tracing::warn!(%peer, "broke the lane: {fault}");
-            return transport::Error::Malformed { what: "answer on a lane" };
+            tracing::warn!(%peer, "broke the peer stream: {fault}");
+            return transport::Error::Malformed { what: "answer on a peer stream" };
         }
     }
 }
 
 impl Hub {
-    /// Takes in what a peer answers on the stream of a lane.
+    /// Handles a peer's answer on a peer stream.
     fn answered(&self, peer: NodeId, outbox: &Arc<Outbox>, control: Control) -> Result<(), Fault> {
         let limit = self.config.name_limit();
         let mut state = self.state();

@@ -1,4 +1,4 @@
-//! The other end of peers' lanes: reads what they publish, and answers what they ask.
+//! The other end of peers' peer streams: reads what they publish, and answers what they ask.
 //!
 //! Owns the task of one incoming stream. Does not open streams, and does not know the answers: those are in `queries/answer.rs`. Invariant: reading never waits for answering, so a peer
 //! that reads no answers cannot hold up its own messages, and answers it does not read are bounded.
@@ -41,7 +41,7 @@ enum Stop {
     #[error("a graft was not acknowledged within {} ms", .0.as_millis())]
     NotGrafted(Duration),
     #[error("too many answers wait for it")]
-    NoRoom,
+    NoSpace,
     #[error("no hello within {} ms", HELLO_MAX.as_millis())]
     NoHello,
 }
@@ -54,7 +54,7 @@ impl Stop {
             | Self::Fault(_)
             | Self::Misplaced
             | Self::NotGrafted(_)
-            | Self::NoRoom
+            | Self::NoSpace
             | Self::Stream(End::Backwards { .. }) => true,
             Self::Transport(_) | Self::NoHello | Self::Stream(End::Superseded) => false,
         }
@@ -64,8 +64,8 @@ impl Stop {
 /// Serves one incoming stream until it ends.
 pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
     let Inbound { remote, mut sender, mut receiver, .. } = inbound;
-    let room = ANSWERS_MAX.max(hub.config.message_max.as_u64().saturating_mul(2));
-    let way_back = Arc::new(WayBack::new(room));
+    let space = ANSWERS_MAX.max(hub.config.message_max.as_u64().saturating_mul(2));
+    let way_back = Arc::new(WayBack::new(space));
     let served = tokio::select! {
         biased;
         stop = serve_stream(&hub, &remote, &mut receiver, &way_back) => stop,
@@ -78,9 +78,9 @@ pub(crate) async fn serve(hub: Arc<Hub>, inbound: Inbound) {
     match served {
         Ok(()) => sender.finish(),
         Err(stop) if stop.is_fault() => {
-            tracing::warn!(peer = %remote.id, name = %remote.name, "dropped its lane: {stop}");
+            tracing::warn!(peer = %remote.id, name = %remote.name, "dropped its peer stream: {stop}");
         }
-        Err(stop) => tracing::debug!(peer = %remote.id, "its lane ended: {stop}"),
+        Err(stop) => tracing::debug!(peer = %remote.id, "its peer stream ended: {stop}"),
     }
 }
 
@@ -90,7 +90,7 @@ async fn write(sender: &mut FrameSender, way_back: &WayBack) -> Stop {
             return error.into();
         }
     }
-    Stop::NoRoom
+    Stop::NoSpace
 }
 
 /// Waits until the publisher has left a graft unacknowledged for too long.
@@ -118,7 +118,7 @@ async fn serve_stream(
     let hello = timeout(HELLO_MAX, receive_hello(receiver)).await.map_err(|_| Stop::NoHello)??;
     let Some(hello) = hello else { return Ok(()) };
     let stream = hub.state().open(remote.id, hello, way_back)?;
-    tracing::debug!(peer = %remote.id, ?hello, "hears its lane");
+    tracing::debug!(peer = %remote.id, ?hello, "accepted its peer stream");
     let is_clean = false;
     Reader { hub, remote, stream, is_clean, way_back, stuck_at: None }.run(receiver).await
 }
@@ -332,7 +332,7 @@ impl Drop for Reader<'_> {
 }
 
 impl State {
-    /// A member says that its lane is up.
+    /// A member says that its peer stream is up.
     fn attached(&mut self, id: u64, peer: NodeId) {
         if self.attaching.get(&id).is_some_and(|(asked, _)| *asked == peer)
             && let Some((_, done)) = self.attaching.remove(&id)

@@ -1,4 +1,4 @@
-//! The frames of a lane.
+//! The frames of a peer stream.
 //!
 //! ```text
 //! message   0x00 | kind u8 | count id u64 | position u64 | channel length u32 | channel | payload       big-endian
@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Owns their bytes. Does not send them. A message's frame is the same for every peer, so it is encoded once; its sequence
-//! number in a lane comes by the [`Control::Run`] before it. Invariant: no bytes from a peer make decoding panic, and a decoded
+//! number in a peer stream comes by the [`Control::Run`] before it. Invariant: no bytes from a peer make decoding panic, and a decoded
 //! message shares its frame's memory.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
@@ -31,7 +31,7 @@ pub(crate) const PIECE_MAX: usize = 256 * 1024;
 /// The most names in one prune or graft.
 pub(crate) const NAMES_MAX: usize = PIECE_MAX / 8 + 2;
 
-/// Everything that goes over a lane.
+/// Everything that goes over a peer stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Frame {
     /// Something was published.
@@ -56,7 +56,7 @@ pub(crate) struct Publication {
     pub(crate) payload: Bytes,
 }
 
-/// What a lane carries beside messages. The publisher says the first five and the last two, the listener the others, on the
+/// What a peer stream carries beside messages. The publisher says the first five and the last two, the listener the others, on the
 /// way back.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Control {
@@ -64,9 +64,9 @@ pub(crate) enum Control {
     Hello(Hello),
     /// The messages that follow are numbered from `first` on, each one higher, until the next run.
     Run { first: u64 },
-    /// Have a lane to this node and say there [`Control::Attached`].
+    /// Open a peer stream to this node, and send on it [`Control::Attached`].
     Attach { id: u64 },
-    /// What is published from now on comes by this lane.
+    /// What is published from now on comes by this peer stream.
     Attached { id: u64 },
     /// Please answer.
     Query { id: u64, question: Question },
@@ -84,21 +84,21 @@ pub(crate) enum Control {
     Prune { names: Vec<Name> },
     /// Somebody here is about to listen to these: send it again from now on, and say so.
     Graft { id: u64, names: Vec<Name> },
-    /// What is published from now on to the channels of that graft comes by this lane. `attempt` is that of the stream
+    /// What is published from now on to the channels of that graft comes by this peer stream. `attempt` is that of the stream
     /// by which the graft came; on any other stream this says nothing.
     Grafted { attempt: u64, id: u64 },
     /// What follows was published after the messages of the log up to this position. From level 3 on.
     Behind { position: u64 },
 }
 
-/// Where a lane's stream begins.
+/// The first frame of each QUIC stream of a peer stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Hello {
     /// The publisher's start. With `attempt` it says which of two streams is the newer one.
     pub(crate) generation: u64,
     /// Grows with every stream that the publisher opens.
     pub(crate) attempt: u64,
-    /// Which lane this is. The numbers of messages go on from one stream to the next of the same lane.
+    /// Which peer stream this is. Message numbers continue across its QUIC streams.
     pub(crate) peer_stream: u64,
     /// The number of the first message that may come.
     pub(crate) next: u64,

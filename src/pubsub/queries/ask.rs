@@ -1,4 +1,4 @@
-//! Questions to the whole cluster, and the request for a member's lane.
+//! Questions to the whole cluster, and the request for a member's peer stream.
 //!
 //! Owns the waiting for peers' answers. Does not answer peers. Invariant: no question outlives its deadline, and one that
 //! is dropped leaves nothing behind.
@@ -21,7 +21,7 @@ use crate::pubsub::peers::outbox::Outbox;
 use crate::pubsub::peers::wire::{self, Answer, Control, Question};
 use crate::pubsub::{Error, Kind, Reach};
 
-/// How long after a member was asked for its lane it is asked again.
+/// How long after a member was asked for its peer stream it is asked again.
 const ATTACH_AGAIN: Duration = Duration::from_millis(250);
 
 impl Hub {
@@ -87,7 +87,7 @@ impl Hub {
         counts
     }
 
-    /// Asks this node and every peer whose lane is up, and gives the answers that came in time. A peer that was silent the last
+    /// Asks this node and every peer whose stream is up, and gives the answers that came in time. A peer that was silent the last
     /// time is asked, too, so that it is known to be back, but not waited for.
     async fn ask(self: &Arc<Self>, question: Question) -> Gathered<Vec<Answer>> {
         let deadline = Instant::now() + self.config.count_timeout;
@@ -182,7 +182,7 @@ impl Drop for Asking {
     }
 }
 
-/// A request for a member's lane. Dropped, it is forgotten.
+/// A request for a member's peer stream. Dropped, it is forgotten.
 struct Attaching {
     hub: Arc<Hub>,
     id: u64,
@@ -190,7 +190,7 @@ struct Attaching {
 }
 
 impl Attaching {
-    /// Asks once for the peer's lane; gives whether it came up before it is time to ask again.
+    /// Asks once the peer to open its peer stream; gives whether it came up before it is time to ask again.
     async fn ask(&mut self, outbox: &Outbox, deadline: Instant) -> bool {
         // When the outbox is full there is still the next time.
         let _full = outbox.push_control(&Control::Attach { id: self.id });

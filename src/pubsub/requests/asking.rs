@@ -62,9 +62,9 @@ pub(in crate::pubsub) enum Event {
     Refused { place: ResponderSite, id: u64, refusal: Refusal },
     /// A request could not be queued for the peer.
     LinkFull { peer: NodeId, id: u64, waiting: u64, limit: u64 },
-    /// There is a lane to this peer, which is not up yet.
+    /// This peer is linked, but its peer stream is not up yet.
     Linked(NodeId),
-    /// The lane is up; `attempt` names its stream.
+    /// The peer stream is up; `attempt` names its QUIC stream.
     Up { peer: NodeId, attempt: u64 },
     /// The stream has ended, and with it all that was to be answered on it.
     Down(NodeId),

@@ -77,7 +77,7 @@ pub enum RequestError {
         /// The limit.
         limit: u64,
     },
-    /// The responder has replied, but the reply is larger than a message may be, or than there is room for on the way back.
+    /// The responder has replied, but the reply is larger than a message may be, or than there is space for on the way back.
     #[error("reply of {size} bytes exceeds the {limit} bytes that there is room for")]
     ReplyTooLarge {
         /// How many bytes it has.

@@ -1,4 +1,4 @@
-//! The bytes of requests and replies on a lane. The rest of what is said about them are control frames.
+//! The bytes of requests and replies on a peer stream. The rest of what is said about them are control frames.
 //!
 //! ```text
 //! request   0x02 | attempt u64 | id u64 | channel length u32 | channel | payload          big-endian
@@ -42,7 +42,7 @@ pub(in crate::pubsub) enum Refusal {
     Busy { waiting: u64, limit: u64, is_bytes: bool },
     /// The responder has dropped the request.
     Declined,
-    /// There is no room for the reply on the way back.
+    /// There is no space for the reply on the way back.
     TooLarge { size: u64, limit: u64 },
 }
 

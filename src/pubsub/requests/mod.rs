@@ -1,12 +1,12 @@
 //! Requests that one responder somewhere in the cluster replies to.
 //!
 //! ```text
-//! request ──► asking ──► lane to the responder's node ──► responders ──► inbox ──► Responder::next
+//! request ──► asking ──► peer stream to the responder's node ──► responders ──► inbox ──► Responder::next
 //!                ▲                                                                       │
-//!                └──────────────── way back of that lane's stream ◄──────── Request::reply
+//!                └──────────────── way back of that peer stream ─ ◄──────── Request::reply
 //! ```
 //!
-//! Owns the step from what the pure tables decide to lanes and queues. Does not decide: `asking`, `responders` and `routes` do,
+//! Owns the step from what the pure tables decide to peer streams and queues. Does not decide: `asking`, `responders` and `routes` do,
 //! which are pure. Invariant: a request whose error says so was never handed to a responder, and is not handed to one later.
 
 mod asking;
@@ -288,8 +288,8 @@ fn refuse(answers: &Outbox, id: u64, refusal: Refusal) {
 /// Sends a reply on the way back, or the reason why it does not fit.
 fn reply(answers: &Outbox, id: u64, payload: &[u8]) {
     let size = payload.len() as u64;
-    let room = answers.limit().saturating_sub(answers.fill().bytes).saturating_sub(RESERVE);
-    if size > room || !answers.push_frame(frame::reply(id, payload)) {
-        refuse(answers, id, Refusal::TooLarge { size, limit: room });
+    let space = answers.limit().saturating_sub(answers.fill().bytes).saturating_sub(RESERVE);
+    if size > space || !answers.push_frame(frame::reply(id, payload)) {
+        refuse(answers, id, Refusal::TooLarge { size, limit: space });
     }
 }

@@ -21,8 +21,8 @@ use crate::pubsub::{Kind, Message};
 
 /// How many empty places are left alone however few messages there are.
 const GAPS_MIN: usize = 32;
-/// An empty queue with room for more than this gives its memory back.
-const ROOM_MAX: usize = 256;
+/// An empty queue with space for more than this gives its memory back.
+const SPACE_MAX: usize = 256;
 
 /// What waits.
 #[derive(Debug, Default)]
@@ -227,10 +227,10 @@ impl Backlog {
     }
 
     fn shrink(&mut self) {
-        if self.strict.is_empty() && self.strict.capacity() > ROOM_MAX {
+        if self.strict.is_empty() && self.strict.capacity() > SPACE_MAX {
             self.strict = VecDeque::new();
         }
-        if self.loose.is_empty() && self.loose.capacity() > ROOM_MAX {
+        if self.loose.is_empty() && self.loose.capacity() > SPACE_MAX {
             self.loose = VecDeque::new();
             self.latest = IndexMap::new();
         }

@@ -124,7 +124,7 @@ pub struct QueueReport {
 pub(crate) enum Pushed {
     /// It waits to be received.
     Queued,
-    /// There was no room for it, though nothing else could be dropped: it is lost, and will be told.
+    /// There was no space for it, though nothing else could be dropped: it is lost, and will be told.
     Dropped,
     /// It was one too many: the queue is over, and its owner is to be dropped from the tables.
     Overflowed,
@@ -146,7 +146,7 @@ impl Queue {
         pushed
     }
 
-    /// Appends messages, makes room for them as the policies of those that wait and of their own say, and tells of each what
+    /// Appends messages, makes space for them as the policies of those that wait and of their own say, and tells of each what
     /// became of it. Their receiver is woken once.
     pub(crate) fn push_all(
         &self,
@@ -173,7 +173,7 @@ impl Queue {
     }
 
     fn push_strict(&self, inner: &mut Inner, waiting: QueuedMessage) -> Pushed {
-        self.make_room(inner, waiting.cost());
+        self.make_space(inner, waiting.cost());
         inner.backlog.push_strict(waiting);
         let was_soft = inner.soft_since.is_some();
         if let Some(limit) = self.judge(inner) {
@@ -195,13 +195,13 @@ impl Queue {
         if is_latest && inner.backlog.replace(&mut waiting) {
             count(&mut inner.counters.replaced, &self.totals.replaced, 1);
         }
-        self.make_room(inner, size);
+        self.make_space(inner, size);
         inner.backlog.push_loose(waiting, is_latest);
         Pushed::Queued
     }
 
     /// Drops the oldest messages that may be dropped until `size` more bytes fit, as far as it goes.
-    fn make_room(&self, inner: &mut Inner, size: u64) {
+    fn make_space(&self, inner: &mut Inner, size: u64) {
         let hard = self.limits.hard.as_u64();
         let mut lost: u64 = 0;
         while inner.backlog.bytes.saturating_add(size) > hard {

@@ -31,9 +31,9 @@ async fn dead_link_holds_up_a_publisher_once_and_no_longer_than_it_is_taken_for_
     }
     assert!(before.elapsed() < Duration::from_millis(50), "{:?}", before.elapsed());
     assert_eq!(nodes[0].channels(Kind::Channel, None).await, ["news"]);
-    until("the end of the lane", || !report(&nodes[0], 3).is_up).await;
+    until("the end of the peer stream", || !report(&nodes[0], 3).is_up).await;
     network.heal();
-    until("the lane", || report(&nodes[0], 3).is_up).await;
+    until("the peer stream", || report(&nodes[0], 3).is_up).await;
     let other = nodes[2].subscriber();
     other.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     assert_eq!(count(&nodes[0], Kind::Channel, "news").await, 2);
@@ -60,11 +60,11 @@ async fn peer_that_is_slow_to_answer_is_counted() {
 async fn peer_that_never_answers_over_a_live_link_is_waited_for_once() {
     let network = MemoryNetwork::new(22);
     let node = node(&network, 1).await;
-    // It takes the lane and reads nothing from it.
+    // It takes the peer stream and reads nothing from it.
     let (_transport, mut incoming) = silent(&network, 2).await;
     node.link(id(2), address(2));
     let _peer_stream = timeout(SOON, incoming.accept()).await.unwrap().unwrap();
-    until("the lane", || report(&node, 2).is_up).await;
+    until("the peer stream", || report(&node, 2).is_up).await;
     let asked: [fn(PubSub) -> BoxFuture<'static, ()>; 2] = [
         |node| Box::pin(async move { assert_eq!(count(&node, Kind::Channel, "c").await, 0) }),
         |node| {
@@ -95,9 +95,9 @@ async fn proven_death_ends_a_count_at_once() {
     assert_eq!(count(&nodes[0], Kind::Channel, "news").await, 1);
     assert_eq!(nodes[0].channels(Kind::Channel, None).await, ["news"]);
     assert!(begun.elapsed() < Duration::from_millis(50), "{:?}", begun.elapsed());
-    until("the end of the lane", || !report(&nodes[0], 3).is_up).await;
+    until("the end of the peer stream", || !report(&nodes[0], 3).is_up).await;
     network.heal();
-    until("the lane", || report(&nodes[0], 3).is_up).await;
+    until("the peer stream", || report(&nodes[0], 3).is_up).await;
     let other = nodes[2].subscriber();
     other.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     assert_eq!(count(&nodes[0], Kind::Channel, "news").await, 2);
@@ -233,7 +233,7 @@ async fn outbox_of_an_unreachable_peer_is_bounded() {
     let subscriber = nodes[0].subscriber();
     subscriber.subscribe(Kind::Channel, b"news").unwrap().in_effect().await;
     network.isolate(address(1));
-    until("the end of the lane", || !report(&nodes[1], 1).is_up).await;
+    until("the end of the peer stream", || !report(&nodes[1], 1).is_up).await;
     let payload = Bytes::from(vec![0; 1024 * 1024]);
     (0..40).for_each(|_| say(&nodes[1], "news", payload.clone()));
     let full = report(&nodes[1], 1);
@@ -309,7 +309,7 @@ async fn peer_stream_that_only_its_peer_asked_for_is_given_up() {
     assert!(report(&member, 2).is_up);
     network.remove(address(2));
     let gone = Instant::now();
-    until("the end of the lane", || member.peer_stream_report().is_empty()).await;
+    until("the end of the peer stream", || member.peer_stream_report().is_empty()).await;
     assert!(gone.elapsed() > Duration::from_secs(10), "{:?}", gone.elapsed());
 }
 
@@ -323,11 +323,11 @@ async fn unlinked_peer_gets_nothing_more() {
     assert_eq!(count(&nodes[1], Kind::Channel, "news").await, 0);
     assert_eq!(nodes[1].peer_stream_report(), []);
     nodes[1].link(id(1), address(1));
-    until("the lane", || report(&nodes[1], 1).is_up).await;
+    until("the peer stream", || report(&nodes[1], 1).is_up).await;
     assert_eq!(count(&nodes[1], Kind::Channel, "news").await, 1);
 }
 
-/// Opens a stream as a lane does, to say on it what the test wants.
+/// Opens a QUIC stream as a publisher does, to say on it what the test wants.
 async fn raw(transport: &Transport, to: u8) -> (FrameSender, FrameReceiver) {
     let peer = Peer { id: Some(id(to)), address: address(to) };
     let (sender, receiver, _) = transport.open(&peer, peers::peer_stream::PURPOSE).await.unwrap();

@@ -54,7 +54,7 @@ async fn silent(network: &MemoryNetwork, number: u8) -> (Transport, Incoming) {
     started.await.unwrap()
 }
 
-/// Starts a transport whose incoming lanes are handed to what `start` makes of it.
+/// Starts a transport whose incoming peer streams are handed to what `start` makes of it.
 async fn node_with(
     network: &MemoryNetwork,
     number: u8,
@@ -78,7 +78,7 @@ async fn node(network: &MemoryNetwork, number: u8) -> PubSub {
     node_with(network, number, Config::default(), 1).await.1
 }
 
-/// Starts nodes 1 to `count`, each with a lane to each other.
+/// Starts nodes 1 to `count`, each with a peer stream to each other.
 async fn nodes(network: &MemoryNetwork, count: u8) -> Vec<PubSub> {
     let mut nodes = Vec::new();
     for number in 1..=count {
@@ -142,5 +142,5 @@ async fn until(what: &str, mut condition: impl FnMut() -> bool) {
 /// Gives a node's report about its peer.
 fn report(node: &PubSub, peer: u8) -> PeerStreamReport {
     let reports = node.peer_stream_report();
-    *reports.iter().find(|report| report.peer == id(peer)).expect("a lane")
+    *reports.iter().find(|report| report.peer == id(peer)).expect("a peer stream")
 }

@@ -162,8 +162,8 @@ async fn closing_lets_the_backlog_be_received_first() {
 
 #[test]
 fn oldest_are_dropped_and_told_before_the_next_message() {
-    let room = cost(&sized("c", 100));
-    let queue = queue(3 * room, 0);
+    let space = cost(&sized("c", 100));
+    let queue = queue(3 * space, 0);
     for number in 1..=5 {
         assert_eq!(queue.push(Policy::DropOldest, numbered("c", number, 100)), Pushed::Queued);
     }
@@ -201,8 +201,8 @@ fn latest_stands_at_the_end_and_tells_for_how_many() {
 
 #[test]
 fn a_replaced_message_counts_with_the_one_that_is_dropped_for_it() {
-    let room = cost(&sized("a", 100));
-    let queue = queue(2 * room, 0);
+    let space = cost(&sized("a", 100));
+    let queue = queue(2 * space, 0);
     for (number, channel) in (1..).zip(["a", "a", "b", "c"]) {
         queue.push(Policy::LatestOnly, numbered(channel, number, 100));
     }
@@ -210,9 +210,9 @@ fn a_replaced_message_counts_with_the_one_that_is_dropped_for_it() {
 }
 
 #[test]
-fn what_may_be_dropped_makes_room_for_what_may_not() {
-    let room = cost(&sized("a", 100));
-    let queue = queue(3 * room, 3 * room);
+fn what_may_be_dropped_makes_space_for_what_may_not() {
+    let space = cost(&sized("a", 100));
+    let queue = queue(3 * space, 3 * space);
     queue.push(Policy::DropOldest, numbered("a", 1, 100));
     queue.push(Policy::Disconnect, numbered("b", 2, 100));
     queue.push(Policy::LatestOnly, numbered("c", 3, 100));

@@ -242,9 +242,9 @@ async fn proven_death_ends_requests_at_once_and_its_successor_is_found() {
     assert_eq!(waiting.await.unwrap(), Err(RequestError::Gone { node: id(2) }));
     assert_eq!(ask(&nodes[0], "jobs").await, Err(RequestError::NoResponders));
     assert!(begun.elapsed() < AT_ONCE, "{:?}", begun.elapsed());
-    until("the end of the lane", || !report(&nodes[0], 2).is_up).await;
+    until("the end of the peer stream", || !report(&nodes[0], 2).is_up).await;
     network.heal();
-    until("the lane", || report(&nodes[0], 2).is_up).await;
+    until("the peer stream", || report(&nodes[0], 2).is_up).await;
     let waiting = asking(&nodes[0], "jobs");
     asked(&responder).await.reply("again".into()).unwrap();
     assert_eq!(waiting.await.unwrap().unwrap(), "again");

@@ -271,7 +271,7 @@ async fn gap_of_a_broken_link_is_told_with_its_count() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn tables_without_room_make_it_and_never_grow() {
+async fn tables_without_space_make_it_and_never_grow() {
     let network = MemoryNetwork::new(39);
     let config = || Config { prunes_max: 4, ..Config::default() };
     let (_one, listener) = node_with(&network, 1, config(), 1).await;
@@ -299,7 +299,7 @@ async fn tables_without_room_make_it_and_never_grow() {
     }
 }
 
-/// Opens a stream as a lane does.
+/// Opens a QUIC stream as a publisher does.
 async fn raw(transport: &Transport, to: u8, attempt: u64) -> (FrameSender, FrameReceiver) {
     let peer = Peer { id: Some(id(to)), address: address(to) };
     let (mut sender, receiver, _) =
@@ -316,7 +316,7 @@ async fn answer(receiver: &mut FrameReceiver) -> Control {
 }
 
 #[tokio::test(start_paused = true)]
-async fn graft_that_makes_room_comes_behind_its_prune() {
+async fn graft_that_makes_space_comes_behind_its_prune() {
     let network = MemoryNetwork::new(43);
     let config = Config { prunes_max: 1, prune_after: 1, ..Config::default() };
     let (_node_transport, _node) = node_with(&network, 1, config, 1).await;

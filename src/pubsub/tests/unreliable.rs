@@ -82,7 +82,7 @@ async fn no_fault_of_the_network_brings_an_older_one_after_a_newer_one() {
     assert_eq!(came.received, heard.len() as u64);
     assert!(came.missing > 100 && came.stale > 100, "{came:?}");
     assert_eq!(came.received + came.stale + came.missing, 3_000, "{came:?}");
-    assert_eq!(report(&nodes[1], 1).missed, 0, "lanes have numbers of their own");
+    assert_eq!(report(&nodes[1], 1).missed, 0, "peer streams have numbers of their own");
 }
 
 #[tokio::test(start_paused = true)]
@@ -119,7 +119,7 @@ async fn a_peer_that_is_down_is_skipped_and_counted() {
     assert_eq!((report().sent, report().unsent), (0, 10));
     assert_eq!(all(&own).len(), 10);
     network.heal();
-    until("the lane", || nodes[0].peer_stream_report()[0].is_up).await;
+    until("the peer stream", || nodes[0].peer_stream_report()[0].is_up).await;
     shout(&nodes[0], "c", 10);
     assert_eq!(number(&received(&subscriber).await), 10, "what was not sent is never sent");
     nodes[0].stop().await;

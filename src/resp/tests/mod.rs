@@ -240,7 +240,7 @@ fn encode(value: &Value, encoder: &mut Encoder<'_>) {
         Value::Double(number) => encoder.double(*number),
         Value::Boolean(flag) => encoder.boolean(*flag),
         Value::Verbatim { text, .. } => encoder.verbatim(text),
-        Value::BigNumber(_) => panic!("not encoded by a door"),
+        Value::BigNumber(_) => panic!("not encoded by a port"),
         Value::Array(items) => {
             encoder.array(items.len());
             items.iter().for_each(|item| encode(item, encoder));

@@ -209,7 +209,7 @@ async fn send_queues_carry_what_they_can_and_never_wait() {
     for n in [1, 2] {
         assert_eq!(soon(inbound.receiver.receive()).await.unwrap(), Some(message(n)));
     }
-    // It goes and comes back; the lane follows.
+    // It goes and comes back; the queue follows.
     drop((two, inbound, incoming));
     tokio::time::sleep(Duration::from_millis(100)).await;
     let (_two, mut incoming) = Plan::default().start_as(&network, 2, 22).await;

@@ -71,7 +71,7 @@ fn publisher_withholds_what_is_pruned_until_it_is_grafted() {
 }
 
 #[test]
-fn publisher_without_room_forgets_what_is_not_used() {
+fn publisher_without_space_forgets_what_is_not_used() {
     let limits = Limits { prunes: 3, ..LIMITS };
     let mut interest = Interest::new(limits);
     for channel in ["a", "b", "c"] {

@@ -24,7 +24,7 @@ fn index(peer: NodeId) -> usize {
     (0..NODES).find(|node| id(*node) == peer).expect("a node of this test")
 }
 
-/// What goes over a lane from the publisher, and on its way back.
+/// What goes over a peer stream from the publisher, and on its way back.
 #[derive(Clone, Debug)]
 enum Frame {
     Seek { id: u64, channel: Bytes },
@@ -34,7 +34,7 @@ enum Frame {
     Refused { id: u64, refusal: Refusal },
 }
 
-/// The lane of one node to another.
+/// The peer stream of one node to another.
 #[derive(Debug, Default)]
 struct Link {
     is_linked: bool,

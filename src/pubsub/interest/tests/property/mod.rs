@@ -41,7 +41,7 @@ enum Step {
     Drop(usize, usize),
     GiveUp(usize),
     Publish(usize, usize),
-    /// A message for which no outbox has room.
+    /// A message for which no outbox has space.
     Overflow(usize, usize),
     Flush(usize, usize),
     Deliver(usize, usize, usize),
@@ -148,7 +148,7 @@ fn whoever_has_subscribed_gets_everything_or_is_told() {
 fn tables_that_are_too_small_cost_messages_but_no_promises() {
     for (prunes, bytes) in [(2, 1_000), (100, 4), (1, 2), (0, 0)] {
         let seen = played(limits(prunes, bytes), true, 300);
-        assert!(prunes == 0 || seen.room.get() > 5, "{seen:?}");
+        assert!(prunes == 0 || seen.space.get() > 5, "{seen:?}");
     }
 }
 

@@ -95,7 +95,7 @@ pub(crate) struct Seen {
     pub(crate) waits: Cell<u64>,
     pub(crate) acknowledged: Cell<u64>,
     pub(crate) cut_off: Cell<u64>,
-    pub(crate) room: Cell<u64>,
+    pub(crate) space: Cell<u64>,
     pub(crate) debts: Cell<u64>,
     pub(crate) tells: Cell<u64>,
     pub(crate) stale: Cell<u64>,

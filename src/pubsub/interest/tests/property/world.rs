@@ -1,4 +1,4 @@
-//! A model of lanes and streams around the real tables of three nodes.
+//! A model of peer streams and streams around the real tables of three nodes.
 //!
 //! Owns what a stream may do: keep its order, lose its end, be noticed broken by either side first. Does not choose what
 //! happens. Invariant: what must be delivered is a debt until it is delivered, or its subscriber is told later.
@@ -121,7 +121,7 @@ impl<'a> World<'a> {
         }
     }
 
-    fn publish(&mut self, node: usize, name: usize, has_room: bool) {
+    fn publish(&mut self, node: usize, name: usize, has_space: bool) {
         if self.nodes[node].is_stopped {
             return;
         }
@@ -137,7 +137,7 @@ impl<'a> World<'a> {
             }
             let number = peer_stream.next;
             peer_stream.next += 1;
-            if has_room {
+            if has_space {
                 peer_stream.waiting.push_back(Frame::Message { number, said, name });
             }
         }
@@ -146,7 +146,7 @@ impl<'a> World<'a> {
     /// Notes who must get the message that is published now.
     fn incur(&mut self, publisher: usize, kind: Kind, channel: &[u8]) {
         for ((listener, subscriber, name), effect) in &self.effects {
-            // A node is ready when all others' lanes have reached it, and counts for others when its own has reached them.
+            // A node is ready when all others' peer streams have reached it, and counts for others when its own has reached them.
             let is_linked = self.peer_streams.contains_key(&(publisher, *listener))
                 && self.peer_streams.contains_key(&(*listener, publisher))
                 && self.nodes[*listener].arrivals.get(id(publisher)).is_some()
@@ -226,7 +226,7 @@ impl<'a> World<'a> {
         }
     }
 
-    // --- What lanes and streams do.
+    // --- What peer streams and their QUIC streams do.
 
     fn link(&mut self, from: usize, to: usize) {
         if self.nodes[from].is_stopped || self.peer_streams.contains_key(&(from, to)) {
@@ -362,7 +362,7 @@ impl<'a> World<'a> {
             let before = self.nodes[listener].interest.tally(id(publisher));
             self.handle(listener, Event::Unwanted { publisher: id(publisher), kind, channel });
             if self.nodes[listener].interest.tally(id(publisher)).grafts > before.grafts {
-                more(&self.seen.room);
+                more(&self.seen.space);
             }
         }
     }
@@ -452,7 +452,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Its lanes send what waits and end; nothing is published any more.
+    /// Its peer streams send what waits and end; nothing is published any more.
     fn stop(&mut self, node: usize) {
         self.nodes[node].is_stopped = true;
         for to in (0..NODES).filter(|to| *to != node) {
