@@ -1,7 +1,8 @@
 //! The `quorate` program: one node, or a whole cluster on this machine, from the command line.
 //!
-//! Owns the logs, the two output streams and the exit code: 0 after a clean end, 2 for wrong usage or configuration,
-//! 1 otherwise. Invariant: standard output carries answers and `ready` lines only; logs and failures go to standard error.
+//! Sets up the logs and chooses the exit code: 0 after a clean end, 2 for wrong usage or
+//! configuration, 1 otherwise. Invariant: standard output carries only answers and `ready` lines;
+//! logs and failures go to standard error.
 
 mod cli;
 

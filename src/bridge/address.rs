@@ -1,6 +1,6 @@
-//! Where the Redis is, and how to log in.
+//! The URL of a Redis: its address and login.
 //!
-//! Owns the form of its URL. Opens no connection. Invariant: a password is never shown.
+//! Invariant: a password is never shown.
 
 use std::{fmt, io};
 

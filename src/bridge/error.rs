@@ -1,6 +1,6 @@
-//! Why a bridge does not start, or does not do what it was asked.
+//! Why a bridge does not start, or refuses an order.
 //!
-//! Owns the texts for the operator. Invariant: no text holds a password.
+//! Invariant: no text contains a password.
 
 use std::io;
 use std::time::Duration;

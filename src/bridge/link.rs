@@ -1,7 +1,7 @@
-//! One connection to Redis.
+//! One connection to Redis, with its login.
 //!
-//! Owns its bytes in both directions, and the login. Does not know what they are for. Invariant: bytes that were read and not
-//! taken stay in the buffer, also when a wait is cancelled.
+//! Invariant: bytes that were read but not consumed stay in the buffer, even if a wait is
+//! cancelled.
 
 use std::io;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Published messages, from each side to the other.
+//! Forwards published messages in both directions.
 //!
-//! Owns the end of the loop: the bridge hears what it has published itself, and knows it by channel and payload. Equal messages
-//! are the same to every subscriber, so it does not matter which of them is left out. Invariant: a message crosses at most once.
+//! The bridge also receives its own messages, and recognises them by channel and payload.
+//! Subscribers cannot tell equal messages apart, so it does not matter which one is skipped.
+//! Invariant: a message crosses at most once.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

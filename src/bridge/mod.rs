@@ -1,7 +1,8 @@
-//! A bridge to a running Redis, over which a deployment moves to the cluster and back without a stop.
+//! A bridge to a running Redis, over which a deployment migrates to the cluster and back without
+//! downtime.
 //!
-//! Owns the connections to Redis, and the change of the side that takes writes. Does not know ports or the command line.
-//! Invariant: one side takes writes at any time, and the other one is its copy.
+//! Owns the connections to Redis, and switches the side that takes writes. Does not know the ports
+//! or the command line. Invariant: one side takes writes at any time, and the other is its copy.
 //!
 //! ```text
 //!  clients of this node ─► switch ─┬─► proxy ─► Redis ─► replica ─► steps ─► cluster      Redis takes the writes

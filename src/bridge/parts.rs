@@ -1,7 +1,7 @@
-//! A key of Redis' snapshot as commands.
+//! Turns a key of Redis' snapshot into commands.
 //!
-//! Owns how a large collection is cut, so that it fits the log. Invariant: the commands, applied in order, give the value and its
-//! deadlines.
+//! Splits a large collection so that it fits the log. Invariant: the commands, applied in order,
+//! give the value and its deadlines.
 
 use bytes::Bytes;
 

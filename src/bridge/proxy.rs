@@ -1,7 +1,8 @@
-//! One client's commands on their way to Redis, while Redis takes the writes.
+//! Forwards one client's commands to Redis, while Redis takes the writes.
 //!
-//! Owns the client's connection to Redis, with its protocol version and its watches. Replies stay the bytes that Redis has sent.
-//! Invariant: each command gets one reply, and none is sent twice. An error of the bridge says what is known of the effect.
+//! Each client has its own connection, with its protocol version and watches. Replies are passed on
+//! unchanged. Invariants: each command gets one reply and is never sent twice; a bridge error says
+//! whether the command may have had an effect.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,6 @@
-//! What a Redis lacks although the bridge has sent it.
+//! The keys that Redis has refused from the bridge, their report, and when they are retried.
 //!
-//! Owns the keys that Redis has refused, the report about them, and when they are sent again. Sends nothing. Invariant: there is a
-//! report as long as Redis may differ from the last round.
+//! Invariant: there is a report as long as Redis may differ from the last round.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

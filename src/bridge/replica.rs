@@ -1,7 +1,7 @@
-//! The cluster as a replica of Redis: `PSYNC`, the snapshot, and the stream of commands behind it.
+//! The cluster as a replica of Redis: `PSYNC`, the snapshot, and the stream of commands after it.
 //!
-//! Owns the replication link, and where it continues after a break. Invariant: the mark has a place only while the cluster has all
-//! that Redis had at that place, but for what it counts as refused.
+//! Resumes the replication link after a break. Invariant: the mark has an offset only while the
+//! cluster has everything that Redis had at that offset, except for keys counted as refused.
 
 use std::convert::Infallible;
 use std::io;

@@ -1,6 +1,6 @@
-//! What all parts of a bridge share, and what it tells the operator.
+//! The state that all parts of a bridge share, and its status for the operator.
 //!
-//! Owns the words of its status. Decides nothing. Invariant: the first word of a status names the stage.
+//! Invariant: the first word of a status names the stage.
 
 use std::fmt;
 

@@ -1,7 +1,7 @@
-//! The snapshot with which Redis begins: an RDB file that arrives on a connection.
+//! Turns Redis' initial snapshot, an RDB file on a connection, into steps.
 //!
-//! Owns the way from its bytes to steps. A thread of its own decodes it. Invariants: no more of it is in memory than a few pieces
-//! and one value; and a key that it lacks is removed only when all of it has been read.
+//! A separate thread decodes it. Invariants: only a few pieces and one value are in memory at a
+//! time; keys that it lacks are removed only after all of it was read.
 
 use std::collections::BTreeSet;
 use std::io::{self, Read};

@@ -1,7 +1,8 @@
-//! The stages of a move, and the way from each to the next.
+//! The stages of a migration, and the transitions between them.
 //!
-//! Owns the order of a change of sides: catch up, hold the clients, catch up again, write the mark, let the clients go on.
-//! Invariant: a side takes writes only when it has all that the other one has acknowledged, unless the operator forces it.
+//! A change of sides goes: catch up, pause the clients, catch up again, write the mark, resume the
+//! clients. Invariant: a side takes writes only when it has everything that the other has
+//! acknowledged, unless the operator forces it.
 //!
 //! ```text
 //!            promote              write back

@@ -1,6 +1,6 @@
-//! The steps of a bridge on their way into the log.
+//! Writes the steps of a bridge to the log, with retries.
 //!
-//! Owns the mark, and the retries. Invariant: commands of Redis and the place behind them are one log entry, which takes effect once,
+//! Invariant: Redis' commands and the offset after them are one log entry, which takes effect once,
 //! whatever happens to the leader or to this node.
 
 use std::fmt;

@@ -1,8 +1,9 @@
-//! The cluster's subscribers, as Redis sees them.
+//! Mirrors the cluster's subscribers as connections to Redis.
 //!
-//! Socket.IO counts its servers by `PUBSUB NUMSUB`, and Colyseus finds its processes by `PUBSUB CHANNELS`. Owns the connections that
-//! make these replies right during a move. They drop what they receive. Invariant: the n-th connection subscribes to each channel
-//! that has at least n subscribers in the cluster.
+//! Socket.IO counts its servers by `PUBSUB NUMSUB`, and Colyseus finds its processes by
+//! `PUBSUB CHANNELS`. These connections keep those replies right during a migration, and drop what
+//! they receive. Invariant: the n-th connection subscribes to each channel with at least n
+//! subscribers in the cluster.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;

@@ -1,7 +1,6 @@
-//! Where the commands of this node's clients go, and the moment in which that changes.
+//! The switch that sends clients' commands to one side, and the lock under which it changes.
 //!
-//! Owns the lock between commands and a change of sides. Invariant: while the switch is held, no command of a client is under
-//! way on either side.
+//! Invariant: while the switch is held, no client's command is in flight on either side.
 
 use std::sync::Arc;
 

@@ -1,8 +1,9 @@
-//! The way back: the cluster's keys, written to a Redis in rounds.
+//! Writes the cluster's keys back to a Redis, in rounds.
 //!
-//! Owns what Redis is known to have. A round sends each key that has changed since the round before, whole. After a round that
-//! has failed, nothing is known: the next one overwrites all keys, and only then removes those that the cluster does not have.
-//! Invariants: Redis is never emptied; a key that it refuses costs that key alone.
+//! A round sends the whole of each key that has changed since the previous round. After a failed
+//! round, Redis' content is unknown: the next round overwrites all keys, and only then removes
+//! those that the cluster lacks. Invariants: Redis is never emptied; a refused key affects no other
+//! key.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -1,7 +1,7 @@
 //! Doubles as text, as Redis prints them.
 //!
-//! Owns where the point stands and when there is an exponent. Invariant: what is printed reads back as the same double, `-0`
-//! included.
+//! Decides where the decimal point goes and when to use an exponent. Invariant: the text parses
+//! back to the same double, including `-0`.
 
 /// Up to here whole numbers are printed with all their digits. Source: Redis 7.2, `double2ll`.
 const WHOLE_MAX: f64 = 4_611_686_018_427_387_904.0;

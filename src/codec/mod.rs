@@ -1,7 +1,7 @@
-//! The one place where values become bytes and bytes become values, for the wire, the log and snapshots.
+//! Encodes and decodes values for the wire, the log and snapshots.
 //!
-//! Owns `bincode`. Does not know what it encodes. Invariant: decoding never panics, never allocates more than
-//! [`LIMIT`], and refuses input that is not consumed whole.
+//! The only user of `bincode`. Invariant: decoding never panics, never allocates more than
+//! [`LIMIT`], and refuses trailing bytes.
 
 pub mod double;
 pub mod text;

@@ -1,7 +1,7 @@
-//! Text files as people and their tools save them: UTF-8 or UTF-16, with or without a byte-order mark.
+//! Decodes text files in UTF-8 or UTF-16, with or without a byte-order mark.
 //!
-//! Owns the way from a file's bytes to text. Reads no file, and guesses no code page: a letter would silently become another.
-//! Invariant: bytes in any other encoding are refused with the line and what they look like.
+//! Reads no file. Guesses no code page, because a wrong guess would silently change letters.
+//! Invariant: any other encoding is refused, with the line number and a hint at the encoding.
 
 /// Bytes that are not text in an encoding that is read. Save the file as UTF-8.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -1,7 +1,7 @@
-//! Commands that wait if there is nothing to take, as data: their grammar, their row in the table, their parser.
+//! Grammar, table rows and parsers of the blocking commands.
 //!
-//! Owns what they are and how a time-out is read. What they do stands in `keyspace/waits/blocking.rs`. Invariant: the time-out
-//! decides nothing in the keyspace; it is for whoever serves the client.
+//! Their effect is in `keyspace/waits/blocking.rs`. Invariant: the keyspace never looks at the
+//! timeout; only the code that serves the client does.
 
 use std::time::Duration;
 

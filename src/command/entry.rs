@@ -1,7 +1,7 @@
-//! What stands in the Raft log: requests stamped with the leader's clock, and the life of sessions.
+//! The payload of a Raft log entry: requests stamped with the leader's clock, and session events.
 //!
-//! Owns the shape of a log entry's payload. Invariant: everything that applying an entry depends on stands in the
-//! entry or in the state before it; never in a clock, a random source or the node that applies it.
+//! Invariant: applying an entry depends only on the entry and the state before it. It never depends
+//! on a clock, a random source or the node that applies it.
 
 use std::sync::Arc;
 

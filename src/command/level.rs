@@ -1,7 +1,8 @@
-//! Feature levels: which entries, snapshots and meanings of commands a cluster may use.
+//! Feature levels: which entries, snapshot formats and command semantics a cluster may use.
 //!
-//! Owns the levels and the release that brought each. `consensus/features` decides when a cluster rises. Invariant: at one level,
-//! every release writes the same bytes and applies an entry in the same way.
+//! Lists the levels and the release that introduced each. `consensus/requests/features` decides
+//! when the level rises. Invariant: at one level, every release writes the same bytes and applies
+//! an entry in the same way.
 
 use std::fmt;
 

@@ -1,7 +1,6 @@
-//! The keys at which a command makes what can be bound to its writer, and the patterns that match them.
+//! The keys at which a command creates bindable state, and the patterns that match those keys.
 //!
-//! Owns the question which key of a command counts. Does not bind anything. Invariant: a command that makes nothing that can be bound
-//! matches no pattern.
+//! Binds nothing itself. Invariant: a command that creates nothing bindable matches no pattern.
 
 use bytes::Bytes;
 

@@ -1,8 +1,8 @@
-//! What may be asked of the replicated data, as plain data, one file per type.
+//! The commands on the replicated data, as plain data.
 //!
-//! Owns the commands, how the words of a request become one, what they reply, and what stands in the log. Pure: no
-//! clock, socket or state. `command/hashes/hash.rs` says what HSET is; `keyspace/hashes/hash.rs` what it does. Invariant: whatever a
-//! client sends becomes a [`Command`] or an [`Error`] with Redis' text.
+//! Defines the commands, their parsers, their replies and the log entries. Pure: no clock, socket
+//! or state. `command/hashes/hash.rs` defines HSET, and `keyspace/hashes/hash.rs` applies it.
+//! Invariant: any request becomes a [`Command`] or an [`Error`] with Redis' text.
 
 pub mod blocking;
 pub mod entry;

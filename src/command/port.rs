@@ -1,7 +1,8 @@
-//! The rows of the commands that the Redis port answers by itself: connection, server, pub/sub, transactions.
+//! Table rows of the commands that the Redis port answers itself: connection, server, pub/sub and
+//! transactions.
 //!
-//! Owns only what the table says of them. What they do stands in the port (`adapters/resp`). A row `config|get` is a
-//! subcommand of the row `config`. Source of arity and flags: Redis 7.2, `COMMAND INFO`.
+//! `adapters/resp` implements them. The row `config|get` is a subcommand of the row `config`.
+//! Source of arity and flags: Redis 7.2, `COMMAND INFO`.
 
 use super::table::Spec;
 

@@ -1,7 +1,8 @@
-//! Messages that belong to a log entry: `PUBLISH` and `SPUBLISH` in a script, or in a transaction that writes.
+//! Messages that belong to a log entry: `PUBLISH` and `SPUBLISH` in a script, or in a transaction
+//! that writes.
 //!
-//! Owns their data. Other messages never enter the log. Invariant: they are made only at level 3 or above, so that publishing does not
-//! raise the level.
+//! Other messages never enter the log. Invariant: these commands are created only at level 3 or
+//! above, so publishing does not raise the level.
 
 use serde::{Deserialize, Serialize};
 

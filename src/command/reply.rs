@@ -1,7 +1,8 @@
-//! What a command answers, and the errors it answers with.
+//! The replies and errors of commands.
 //!
-//! Owns the meaning of a reply and Redis' exact error texts. Does not know RESP: a port walks a [`Reply`] and writes
-//! the bytes of the client's protocol version. Invariant: the text of an [`Error`] is API that Redis clients read.
+//! Has Redis' exact error texts. Does not know RESP: the Redis port encodes a [`Reply`] in the
+//! client's protocol version. Invariant: the text of an [`Error`] is API, because Redis clients
+//! read it.
 
 use bytes::Bytes;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};

@@ -1,7 +1,8 @@
-//! Lua scripts as data: what a client asks for, and what a script did once the leader has run it.
+//! Lua scripts as data: the client's request, and the script's effects after the leader has run it.
 //!
-//! Owns the words of `EVAL` and `SCRIPT`, and the names of scripts. What they do stands in `keyspace/lua/commands.rs`; Lua itself is in
-//! the room `scripts`. Invariant: a script that is to be run never stands in the log; the leader puts what it did in its place.
+//! Parses `EVAL` and `SCRIPT`, and computes the names of scripts. The effects are applied in
+//! `keyspace/lua/commands.rs`, and the Lua runtime is in `src/scripts`. Invariant: the log holds a
+//! script's effects, never the request to run it.
 
 use std::fmt;
 

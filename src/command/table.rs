@@ -1,8 +1,8 @@
-//! The table of commands: what exists, with how many arguments, in which group, and who parses it.
+//! The command table: each command's name, arity, group and parser.
 //!
-//! Owns what `COMMAND` tells about a command, and the errors for an unknown name or a wrong number of words. The rows stand
-//! in the file of their type; those of the port's own commands (connection, server, pub/sub, transactions) in `port.rs`.
-//! A row named `config|get` is a subcommand. Invariant: a name stands in the table once.
+//! Provides the data for `COMMAND`, and the errors for an unknown name or a wrong number of
+//! arguments. Each row is defined beside its command; the rows of the Redis port's own commands are
+//! in `port.rs`. A row named `config|get` is a subcommand. Invariant: each name occurs once.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

@@ -1,7 +1,8 @@
 //! Answers reads from this node's state.
 //!
-//! Owns the pauses while an answer with many elements is put together; what is answered is up to `keyspace`. Does not confirm
-//! anything: `reads.rs` does. Invariant: all answers of one call are of one instant.
+//! Yields to other tasks while it builds a large reply. `keyspace` computes the reply, and
+//! `requests/reads.rs` makes the read linearizable. Invariant: all replies of one call show the
+//! same instant.
 
 use std::ops::ControlFlow;
 

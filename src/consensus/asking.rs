@@ -1,7 +1,7 @@
-//! What callers ask of the cluster: writes, waits, and the word that a read is linearizable.
+//! The calls that go to the cluster: writes, waits, and the confirmation of linearizable reads.
 //!
-//! Owns the deadline of a call. The writes go by `requests/writer.rs`, the reads by `requests/reads.rs`. Invariant: an error says
-//! what is known of the effect.
+//! Enforces the deadline of a call. Writes go through `requests/writer.rs`, and reads through
+//! `requests/reads.rs`. Invariant: an error says whether the call may have had an effect.
 
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};

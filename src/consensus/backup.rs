@@ -1,7 +1,8 @@
-//! A backup of the replicated state: taken while the cluster goes on, and read back to begin another cluster.
+//! Takes a backup of a running cluster, and reads one back to start a new cluster.
 //!
-//! Owns what of a state goes into a new cluster: the keys, and nothing that lives with a process. The layout of the file is
-//! the one of every snapshot file; see `storage`. Invariant: a backup has every write that was acknowledged before it was asked for.
+//! A new cluster gets the keys, but nothing that is bound to a process. The file has the layout of
+//! a snapshot file; see `storage`. Invariant: a backup has every write that was acknowledged before
+//! the backup was requested.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, Read};

@@ -1,6 +1,7 @@
-//! The claims in this node's state, as the node looks at them.
+//! Gives the node read access to the claims in its state.
 //!
-//! Owns nothing: `keyspace/claims.rs` has them, and `node/claims.rs` the calls. Invariant: a look sees claims and sessions of one instant.
+//! `keyspace/claims.rs` stores them, and `node/claims.rs` has the public calls. Invariant: one read
+//! sees claims and sessions of the same instant.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! The settings of consensus.
 //!
-//! Owns heartbeat, election, batching, snapshot and session times. The ones that must be equal on all nodes are handed
-//! in from the `[cluster]` table; see [`Timing`].
+//! Covers heartbeats, elections, batching, snapshots and sessions. Settings that must be equal on
+//! all nodes come from the `[cluster]` table; see [`Timing`].
 
 use std::time::Duration;
 

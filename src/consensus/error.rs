@@ -1,6 +1,6 @@
 //! Why consensus did not answer a request.
 //!
-//! Owns the error of the whole room. Invariant: a variant says what is known of the request's effect.
+//! Invariant: each variant says whether the request may have had an effect.
 
 /// Why a request was not answered, by what is known of its effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

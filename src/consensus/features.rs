@@ -1,7 +1,7 @@
 //! The feature level and the shared settings, as the node sees them.
 //!
-//! Owns passing each change on to the transport, the disk and the log of the program. `requests/features` makes the changes.
-//! Invariant: a node whose configuration is not in effect says so.
+//! Passes each change on to the transport, the disk and the program's log. `requests/features`
+//! makes the changes. Invariant: a node reports when its own configuration is not in effect.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
-//! What the node tells consensus about the fleet, and what it asks: traits and distances, founding, splits.
+//! The node's calls about the fleet: peers' traits and distances, bootstrap, and splits.
 //!
-//! Owns nothing but the step between them. `survival` does the work. Invariant: none of it waits, except founding and a probe.
+//! Delegates the work to `survival`. Invariant: only bootstrap and probes wait.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

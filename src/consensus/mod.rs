@@ -1,8 +1,8 @@
-//! One order of writes for all nodes, by Raft; linearizable reads on every node; the voters and who else takes part.
+//! Raft consensus: one order of writes, linearizable reads on every node, and the choice of voters.
 //!
-//! Owns the engine `openraft`, the session of this node, and what a leader does besides replicating. Does not know ports
-//! or channels. Invariants: a reply comes only from an entry that this node has applied; nothing outside this room names
-//! the engine.
+//! Owns the `openraft` engine, this node's session, and the leader's other duties. Does not know
+//! ports or channels. Invariants: a reply comes only from an entry that this node has applied; no
+//! other module names the engine.
 //!
 //! ```text
 //!   submit ─► writer ─► way ─► feed ─► openraft ─► machine ─► state ─► pending ─► caller

@@ -1,7 +1,8 @@
-//! Answers what other members ask: votes, heartbeats, entries, snapshots, read indexes, sessions, joining, forwarding.
+//! Answers other members' requests: votes, heartbeats, entries, snapshots, read indexes, sessions,
+//! joins and forwarded writes.
 //!
-//! Owns the receiving side. Invariant: Raft's own messages are taken only from the same formation, and nothing that a
-//! peer sends ends more than its stream.
+//! Invariants: Raft messages are accepted only from the same incarnation; bad input from a peer
+//! ends only that peer's stream.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
-//! What consensus tells about itself.
+//! The status report of consensus, for operators and ports.
 //!
-//! Owns the report for people and ports; decides nothing by it. Invariant: taking a report never waits.
+//! No decision depends on it. Invariant: taking a report never waits.
 
 use std::collections::BTreeMap;
 

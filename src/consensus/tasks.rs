@@ -1,7 +1,6 @@
-//! The tasks of consensus, and the end of the first one that fails.
+//! Starts the consensus tasks, and reports the first one that fails.
 //!
-//! Owns starting them. What each does is in the room that it belongs to. Invariant: no task ends while the node lives; if one does,
-//! the node must stop.
+//! Invariant: no task ends while the node runs; if one does, the node must stop.
 
 use std::sync::Arc;
 

@@ -1,12 +1,13 @@
-//! Claims: `<formation id>.claim`, by which one of two processes goes on alone while the other does not answer.
+//! Claim files, `<formation id>.claim`: they let one of two processes continue alone while the
+//! other does not answer.
 //!
 //! ```text
 //! quorate 1 <LF> next <formation id> <LF> by <node id> <LF> other <node id> <LF>     then, before others get its state: shared <LF>
 //! ```
 //!
-//! Owns making, reading and clearing away. Does not know when a claim is due. Invariants: of several that make the claim over
-//! one formation at once, one succeeds; a claim is whole from the moment it has its name; it stays while the process lives
-//! that it was made against.
+//! Creates, reads and removes them. Does not decide when to claim. Invariants: of several
+//! simultaneous claims on one incarnation, one succeeds; a claim file is complete once it has its
+//! name; it stays while the process against which it was made is alive.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read, Write};

@@ -1,6 +1,6 @@
-//! Why a lock is not to be had.
+//! Why a lock cannot be taken.
 //!
-//! Owns the error of the room. Invariant: a variant says what somebody must change.
+//! Invariant: each variant says what the operator must change.
 
 use std::path::PathBuf;
 

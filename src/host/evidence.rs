@@ -1,6 +1,6 @@
-//! What the locks of a host prove of a node.
+//! What a host's locks prove about a node.
 //!
-//! Owns the words for it. Invariant: whatever is in doubt is unknown.
+//! Invariant: any doubt counts as unknown.
 
 use crate::ids::{FormationId, NodeId};
 

@@ -1,11 +1,12 @@
-//! Lock files: `<node id>.lock`, held by an advisory lock of the kernel for as long as the process lives.
+//! Lock files, `<node id>.lock`: each is held by a kernel advisory lock while its process lives.
 //!
 //! ```text
 //! quorate 1 <LF> boot <id of the boot of this machine> <LF> durable yes|no <LF>     then, once found dead: dead <LF>
 //! ```
 //!
-//! Owns their making, judging and clearing away. Invariants: a file is written and locked under another name before it is
-//! renamed; an empty one, one of another boot, or one of another machine on a shared disk proves nothing.
+//! Creates, checks and removes them. Invariants: a file is written and locked under a temporary
+//! name, then renamed; a file proves nothing if it is empty, from another boot, or from another
+//! machine on a shared disk.
 
 use std::fs::{self, DirBuilder, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Seek, SeekFrom, Write};

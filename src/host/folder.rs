@@ -1,8 +1,8 @@
-//! A folder that this user alone can change, and locks in it that processes take by turns.
+//! A folder that only this user can change, with atomic file writes and locks that processes take
+//! in turn.
 //!
-//! Owns its making and checking, files that appear whole or not at all, and turns. Does not know what the files mean.
-//! Invariant: a turn that is held is one of the file that its name leads to now, so that a file that somebody removed never
-//! splits those who wait for their turn into two.
+//! Does not know what the files mean. Invariant: a held lock belongs to the file that its name
+//! currently refers to, so removing a file never splits the waiting processes into two groups.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, Read, Write};

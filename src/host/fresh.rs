@@ -1,6 +1,7 @@
-//! New files in the folders of this host, until they get their names.
+//! Temporary names for new files in this host's folders.
 //!
-//! Owns their temporary names. Invariant: a file is for its user alone, and complete before anybody looks for it.
+//! Invariant: only its user can access a file, and the file is complete before it gets its final
+//! name.
 
 use std::fs::{File, OpenOptions};
 use std::io;

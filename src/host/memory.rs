@@ -1,7 +1,7 @@
-//! A host in memory, for tests and simulations: its processes die when they are told to.
+//! A host in memory, for tests and simulations. Its processes die on request.
 //!
-//! Owns the same judgements and claims as the folder, without files. Invariant: a node is dead only after [`MemoryHost::kill`] or a
-//! release.
+//! Gives the same evidence and claims as the folder, without files. Invariant: a node is dead only
+//! after [`MemoryHost::kill`] or a release.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,9 +1,10 @@
-//! Which processes of this host live: each holds a lock that the kernel lets go when it dies.
+//! Tells which processes of this host are alive. Each holds a lock that the kernel releases when
+//! the process dies.
 //!
-//! Owns the lock files, what can be said of a node by them, the claims of processes that go on alone, and the folders that they
-//! are in. Does not know Raft, and decides nothing. Invariants: what is called dead has ended for certain; a file under a node's
-//! name was locked before it got that name, so that no start is ever taken for a death; whatever is in doubt is unknown; of
-//! each formation there is one claim.
+//! Owns the lock files, the evidence that they give, the claims of processes that continue alone,
+//! and their folders. Does not know Raft. Invariants: a process reported dead has certainly ended;
+//! a file is locked before it gets a node's name, so a start is never mistaken for a death; any
+//! doubt counts as unknown; each incarnation has at most one claim.
 
 mod claims;
 mod error;

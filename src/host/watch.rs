@@ -1,8 +1,8 @@
-//! Tells when a process of this host may have ended, so that nobody looks again and again.
+//! Signals when a process of this host may have ended, so that callers need not poll.
 //!
-//! Owns waiting. Does not judge: who has waited looks at the locks. On Linux the kernel tells when a file of the folder is closed that
-//! was open for writing, as a lock file is; elsewhere it is the time that tells. Invariant: whoever ends after a watch was made is
-//! noticed by it.
+//! The caller then checks the locks. On Linux, the kernel reports when a file that was open for
+//! writing, such as a lock file, is closed. Other systems use a timer. Invariant: a watch notices
+//! every process that ends after the watch was made.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,11 +1,11 @@
-//! Which formation of which cluster something belongs to.
+//! The id of a cluster's incarnation, which the API calls a formation.
 //!
-//! Owns the three numbers, their text form, and which of two formations ranks higher. Does not decide when a cluster is formed anew.
-//! Invariants: two formations of different lineages have nothing in common; of one branch, at most the formation with the highest
-//! epoch goes on; the rank of a formation never changes.
+//! Defines its three numbers, its text form, and the rank of two incarnations. Invariants:
+//! incarnations of different lineages share nothing; within a branch, only the incarnation with the
+//! highest epoch may continue; a rank never changes.
 //!
-//! Survivors that continue without a full proof begin a *branch*, because the others may go on too. Release 0.2.0 takes the
-//! numbers for random ones.
+//! Survivors that continue without a full proof begin a *branch*, because the other nodes may
+//! continue too. Release 0.2.0 treats the numbers as random.
 //!
 //! ```text
 //! lineage            12 bits set | 36 bits: when it was founded, in eighths of a second | 16 random bits

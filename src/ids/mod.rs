@@ -1,7 +1,7 @@
-//! The names of things: nodes, clusters, groups, formations, sessions, waits.
+//! The ids of nodes, clusters, groups, incarnations, sessions and waits.
 //!
-//! Owns their shape and their text form. Does not decide when one is given out.
-//! Invariant: every id is a plain number or a checked label, so it is safe in a log line, a DNS label and a URL.
+//! Defines their shape and text form. Invariant: every id is a plain number or a checked label, so
+//! it is safe in a log line, a DNS label and a URL.
 
 mod formation;
 mod placement;

@@ -1,7 +1,7 @@
-//! Where one process start is reached, and what it fails together with.
+//! The address and the failure domains of one process start.
 //!
-//! Owns the plain values that the log, the sessions and the voters share about a node. Decides nothing by them.
-//! Invariant: `host` and `zone` are texts for comparison only; empty means that nothing is known.
+//! Plain values that the log, the sessions and the voters share. Invariant: `host` and `zone` are
+//! only compared; empty means unknown.
 
 use std::net::SocketAddr;
 

@@ -1,8 +1,8 @@
-//! What a read answers, if need be piece by piece.
+//! The reply to a read, built in pieces if it is large.
 //!
-//! Owns the work that is left of a read when the state's lock is given back: it goes on with what it shares with the state of
-//! that instant, and whoever does it can let others run between two pieces. Does not read keys. Invariant: the reply is that of
-//! the instant of the read, however late it is complete.
+//! After the state's lock is released, the work continues on data shared with the state of that
+//! instant. The caller can let other tasks run between pieces. Invariant: the reply shows the
+//! instant of the read, however late it is complete.
 
 use std::ops::ControlFlow;
 

@@ -1,7 +1,8 @@
 //! The keyspace as the replica of a Redis.
 //!
-//! Owns the steps of a bridge, and what others may do meanwhile. Invariant: while the cluster is not the primary, only these steps
-//! write keys, and no key expires. A command that prolongs a key may still be on its way.
+//! Applies the steps of a bridge, and restricts other writes meanwhile. Invariant: while the
+//! cluster is not the primary, only these steps write keys. No key expires then, because a command
+//! that extends its deadline may still be on its way.
 
 use super::{Effects, Keyspace};
 use crate::command::bridge::{BridgeMark, Primary};

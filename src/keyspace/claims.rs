@@ -1,10 +1,12 @@
 //! Claims: which session owns a name, under which epoch, and what was saved for it.
 //!
-//! Owns what the commands of `command/extensions/claim.rs` do, and how epochs are made. Claims are no keys: no Redis command sees them.
-//! Invariants: a name has at most one owner; only that owner changes its state; each epoch is above all before it.
+//! Applies the commands of `command/extensions/claim.rs` and generates epochs. Claims are not keys,
+//! so no Redis command sees them. Invariants: a name has at most one owner; only that owner changes
+//! its state; each epoch is greater than all earlier ones.
 //!
-//! An epoch is a time in microseconds, so it also grows where the log does not go on: over a recovery that loses entries, and when
-//! nodes join another cluster. Where clocks differ too much for that, the nodes that know a higher epoch raise the last one.
+//! An epoch is a time in microseconds. It therefore also grows when the log is not continuous:
+//! across a recovery that loses entries, and when nodes join another cluster. If clocks differ
+//! too much for that, the nodes that know a higher epoch raise the last one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! The feature level and the shared settings, as the log has made them.
+//! The replicated feature level and shared settings.
 //!
-//! Owns what `QUORATE.SET` and an agreement do. Does not ask the members; `consensus/features` does. Invariants: the level never
-//! falls, and the settings in effect pass [`Settings::check`].
+//! Applies `QUORATE.SET` and agreements. `consensus/requests/features` asks the members.
+//! Invariants: the level never falls; the settings in effect pass [`Settings::check`].
 
 use serde::{Deserialize, Serialize};
 

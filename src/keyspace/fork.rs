@@ -1,7 +1,7 @@
-//! A second keyspace that shares with the first all that neither changes.
+//! Forks the keyspace. The fork shares all data that neither side changes.
 //!
-//! Owns how an entry that takes long is applied beside the state that is read: to a fork, which then takes the state's place. Knows
-//! no locks. Invariant: a change of one is never seen in the other.
+//! A long entry is applied to a fork while readers use the state; the fork then replaces the state.
+//! Uses no locks. Invariant: a change to one side is never visible in the other.
 
 use std::sync::Arc;
 

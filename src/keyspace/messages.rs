@@ -1,7 +1,8 @@
 //! Messages that belong to log entries.
 //!
-//! Owns their count, which is part of the state, and those of the entry that is applied now, which are not. Delivers none. Invariant: a
-//! node that skips entries by a snapshot can tell whether it has missed messages.
+//! Their count is part of the state. The messages of the current entry are kept only until the node
+//! takes them. Invariant: a node that skips entries by a snapshot can tell whether it has missed
+//! messages.
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,10 @@
-//! The replicated data, and what applying a log entry does to it. Pure: no clock, socket, task or randomness.
+//! The replicated data, and what applying a log entry does to it. Pure: no clock, socket, task or
+//! randomness.
 //!
-//! Owns `apply` and `read`, expiry, sessions, waits and the snapshot. `command/hashes/hash.rs` says what HSET is,
-//! `keyspace/hashes/hash.rs` what it does. Invariant: the same entries give the same bytes of state on every node, so nothing
-//! here looks at anything but the entry and the state before it; apply is total, whatever a client asked.
+//! Owns `apply` and `read`, expiry, sessions, waits and the snapshot. `command/hashes/hash.rs`
+//! defines HSET, and `keyspace/hashes/hash.rs` applies it. Invariants: the same entries give the
+//! same bytes of state on every node, so the code uses only the entry and the state before it;
+//! `apply` handles every request without failing.
 
 mod answer;
 mod bound;

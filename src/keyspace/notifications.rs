@@ -1,8 +1,9 @@
-//! Keyspace notifications: what happened to keys, as Redis names it, noted while entries are applied.
+//! Keyspace notifications: records events under Redis' names while entries are applied.
 //!
-//! Owns the flags of `notify-keyspace-events`, the names of the events and their letters. Publishes nothing. Invariants: what
-//! is noted is no part of the state, so that replicas with different flags stay equal; with no flag set nothing is noted.
-//! Source: <https://redis.io/docs/latest/develop/use/keyspace-notifications/>, Redis 7.2.
+//! Defines the flags of `notify-keyspace-events` and the events. Publishes nothing. Invariants: the
+//! records are not part of the state, so replicas with different flags stay equal; nothing is
+//! recorded when no flag is set. Source:
+//! <https://redis.io/docs/latest/develop/use/keyspace-notifications/>, Redis 7.2.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,7 +1,7 @@
-//! Answers that clients expect to be random: `RANDOMKEY`, `SPOP`, `SRANDMEMBER`, `HRANDFIELD`.
+//! The generator (SplitMix64) behind `RANDOMKEY`, `SPOP`, `SRANDMEMBER` and `HRANDFIELD`.
 //!
-//! Owns the small generator (SplitMix64) behind them. It is seeded by the state, so that every replica draws the same;
-//! it is no source of secrets. Invariant: the same seed gives the same draws, for ever, because the log is replayed.
+//! The state seeds it, so every replica draws the same numbers. It is not fit for secrets.
+//! Invariant: the draws for a seed never change, because the log is replayed.
 
 use super::records::access::{Reader, Writer};
 

@@ -1,8 +1,8 @@
-//! Answers that change nothing.
+//! Executes reads, and decides when a read treats a key as expired.
 //!
-//! Owns the reading half of the keyspace, and the rule by which a key is gone for a read. An entry that is under way may still put a
-//! deadline off that has passed by the leader's clock. So what a read hides by that clock alone is noted, and its caller waits for
-//! an entry that is appended later and reads again. Invariant: a reply without such a note is what the log says.
+//! A pending entry may still extend a deadline that has passed by the leader's clock. So a read
+//! notes when it hides something by that clock alone. Its caller then waits for a later entry and
+//! reads again. Invariant: a reply without such a note agrees with the log.
 
 use std::cell::RefCell;
 

@@ -1,8 +1,8 @@
-//! Sessions: which process starts live, and what each was last answered.
+//! Sessions: the live process starts, and the latest replies of each.
 //!
-//! Owns exactly-once: a serial is applied once, and a repeated one gets its first replies (Raft dissertation, section
-//! 6.3). Invariant: the replies kept for a session are those of serials above what it acknowledged, at most
-//! [`KEPT_MAX`] of them.
+//! Provides exactly-once: a serial is applied once, and a repeat gets the original replies (Raft
+//! dissertation, section 6.3). Invariant: a session keeps only the replies of serials that it has
+//! not acknowledged, at most [`KEPT_MAX`].
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
-//! Sends a command that may write to the file of its type.
+//! Dispatches a command that may write to the file of its type.
 //!
-//! Owns nothing else; `read.rs` does the same for reads. Invariant: an error of a command is its reply.
+//! `read.rs` does the same for reads. Invariant: a command's error is its reply.
 
 use super::Effects;
 use super::records::access::Writer;

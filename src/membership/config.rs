@@ -1,7 +1,7 @@
-//! What an operator may change about membership.
+//! The settings of membership: the `[membership]` table and its defaults.
 //!
-//! Owns the keys of the `[membership]` table and their defaults. Does not hold the seeds, which are the node's.
-//! Invariant: a value that would make the gossip fail is refused at the start, with the key and the number.
+//! The seeds are in the node's table. Invariant: a value that would break gossip is refused at the
+//! start, with its key and number.
 
 use std::time::Duration;
 

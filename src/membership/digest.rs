@@ -1,4 +1,4 @@
-//! Keeps the engine from the one sum that it does not check: what a long list of nodes leaves of a message.
+//! Works around an unchecked subtraction in the gossip engine when the list of nodes is long.
 //!
 //! ```text
 //! message   number 2 │ version 1 │ kind 1 │ digest │ SYN: cluster's name; SYN-ACK: delta
@@ -6,10 +6,13 @@
 //! id        length 2, text │ generation 8 │ 4 or 6, IP address │ port 2
 //! ```
 //!
-//! The engine answers a SYN with its own digest and a delta in what is left of 65,506 bytes. With more than some 1,200 nodes, most
-//! of them dead starts, nothing is left: the difference wraps, and the delta has no bound, or the engine panics. Owns the
-//! remedy: such a SYN is handed in as a SYN-ACK without a delta, which the engine answers with a delta alone, so that the peer
-//! still learns all it lacks. Invariant: a message that leaves room is handed in as it is. Source: chitchat 0.11.2, `lib.rs`.
+//! The engine answers a SYN with its own digest, and a delta in the rest of 65,506 bytes. With more
+//! than about 1,200 nodes, most of them dead starts, no bytes are left. The difference then wraps,
+//! so the delta is unbounded or the engine panics.
+//!
+//! Such a SYN is therefore passed on as a SYN-ACK without a delta. The engine answers that with a
+//! delta alone, so the peer still learns everything that it lacks. Invariant: a message that leaves
+//! enough space is passed on unchanged. Source: chitchat 0.11.2, `lib.rs`.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;

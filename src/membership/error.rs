@@ -1,6 +1,6 @@
 //! Why membership refuses something, or has ended.
 //!
-//! Owns the error of the room. Invariant: a variant says what the caller can do.
+//! Invariant: each variant says what the caller can do.
 
 /// What can go wrong with membership.
 #[derive(Clone, Debug, thiserror::Error)]

@@ -1,7 +1,7 @@
-//! What a node tells about itself, and how that looks from the other nodes.
+//! The facts that a node gossips about itself: their names and text forms.
 //!
-//! Owns the names of the facts and their text forms. Does not spread them. Invariant: facts of an unknown name or form, told by
-//! a newer version, are passed over and never refused.
+//! Invariant: a fact of unknown name or form, as from a newer version, is ignored and never
+//! refused.
 
 use std::collections::BTreeMap;
 use std::fmt;

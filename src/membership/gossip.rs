@@ -1,7 +1,9 @@
-//! Carries the gossip engine's messages: out through what was handed in from above, in through a bounded inbox.
+//! Carries the gossip engine's messages: out through a sender that the node provides, and in
+//! through a bounded inbox.
 //!
-//! Owns the bytes of a message. Does not know the network. Invariant: nothing here makes the engine wait or fail, for it would
-//! stop gossiping for ever; a lost message is repeated by the next round.
+//! Encodes the messages, and does not know the network. Invariant: nothing here blocks the engine
+//! or makes it fail, because it would stop gossiping for ever. The next round repeats a lost
+//! message.
 
 use std::fmt;
 use std::net::SocketAddr;

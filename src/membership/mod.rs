@@ -1,7 +1,7 @@
-//! Who is here: the nodes that gossip knows of, alive or not, and the few facts each tells about itself.
+//! The nodes that gossip knows, alive or not, and a few facts about each.
 //!
-//! Owns the engine `chitchat`. Does not decide anything by what it sees, and carries nothing that churns. Invariant: a view is
-//! a belief, never a proof: no voter is removed and no session ends by it alone.
+//! Owns the `chitchat` engine. Decides nothing, and carries no data that changes often. Invariant:
+//! a view is a belief and not a proof, so it alone removes no voter and ends no session.
 
 mod config;
 mod digest;

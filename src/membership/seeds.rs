@@ -1,7 +1,6 @@
-//! The contact addresses: those given as IP addresses, and those behind host names, which change.
+//! Resolves the seeds: IP addresses, and host names whose addresses may change.
 //!
-//! Owns name resolution. Does not decide whom to gossip with. Invariant: a simulation that gives IP addresses only never
-//! asks the system to resolve anything.
+//! Invariant: with IP addresses only, as in a simulation, the system's resolver is never called.
 
 use std::collections::BTreeSet;
 use std::fmt;

@@ -1,7 +1,7 @@
-//! Makes the view out of what the engine holds.
+//! Builds the view from the engine's state.
 //!
-//! Owns what of it is shown: one start per node id, only nodes whose facts have arrived and that were seen alive once.
-//! Does not gossip. Invariant: two equal states of the engine give equal views.
+//! The view has one start per node id, and only nodes whose facts have arrived and that were seen
+//! alive once. Invariant: equal engine states give equal views.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,11 +1,11 @@
-//! Puts the rooms together.
+//! Assembles a node from its modules.
 //!
-//! Owns which part gets what, and the task that hands incoming streams to their rooms. The impure parts (clock,
-//! randomness, socket) come in from outside, so that a simulation can hand in its own. Invariant: every task that is
-//! started here ends the node when it ends by itself.
+//! Also runs the task that passes each incoming stream to its module. The caller provides the
+//! clock, randomness and socket, so a simulation can replace them. Invariant: if a task that is
+//! started here ends by itself, the node stops.
 //!
-//! Public functions that start or end a node are plain ones that return a boxed future. The body of an async function is
-//! compiled in each program that calls it, with all that it calls.
+//! Public functions that start or end a node return a boxed future and are not `async`. An async
+//! function's body, with everything that it calls, would be compiled again in each calling program.
 //!
 //! ```text
 //!                 ┌── Gossip ──► membership ──┐ view

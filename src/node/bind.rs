@@ -1,7 +1,7 @@
-//! Which writes go with their writer because the configuration says so: `[[bind]]`.
+//! Matches a command's keys against the `[[bind]]` patterns of the configuration.
 //!
-//! Owns the match of a command's keys with the patterns. Pure; does not decide for whom a write is bound: the caller knows
-//! its client. Invariant: without a pattern a command is not looked at.
+//! Pure. The caller knows the client, and so chooses the owner. Invariant: without patterns, no
+//! command is inspected.
 
 use std::sync::Arc;
 

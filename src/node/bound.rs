@@ -1,7 +1,7 @@
-//! State that goes with its writer, as programs and ports write it.
+//! The API for bound state, which is removed when its writer ends.
 //!
-//! Owns the scope on the API and the clients of this node. What is bound, and what the end of an owner removes, is decided in
-//! `keyspace`. Invariant: what a caller has bound itself is not bound otherwise by a pattern.
+//! Provides the bound scope and this node's clients. `keyspace` decides what is bound and removed.
+//! Invariant: a pattern never overrides a caller's own binding.
 
 use super::bind::{BindTo, Patterns};
 use super::{Error, Node};

@@ -1,7 +1,8 @@
-//! Claims as a program holds them: one owner for a name, and the state that it saves for its successor.
+//! The public API of claims: one owner for a name, and the state that the owner saves for its
+//! successor.
 //!
-//! Owns the public calls and their errors. `keyspace/claims.rs` decides who owns a name, and `local_claims.rs` keeps track of what this
-//! process holds. Invariant: a claim that was lost never returns.
+//! `keyspace/claims.rs` decides who owns a name, and `local_claims.rs` tracks this process's
+//! claims. Invariant: a lost claim never returns.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
 //! Why a node does not start, and why a request is not answered.
 //!
-//! Owns the texts that a client or an operator is told. Invariant: the text of a request's error begins with its code
-//! word, as Redis' errors do.
+//! Invariant: the text of a request's error begins with a code word, as Redis' errors do.
 
 use crate::{consensus, host, membership, pubsub, storage, transport};
 

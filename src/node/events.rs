@@ -1,6 +1,7 @@
-//! What an application must know of its node, as it happens.
+//! Events that an application needs to know about its node.
 //!
-//! Owns the events, their bounded way to whoever listens, and the task that makes them of what consensus tells. Invariant: nobody who listens slowly holds anything up; he is told how many he missed.
+//! One task makes them from the notices of consensus, and sends them through a bounded channel.
+//! Invariant: a slow receiver blocks nothing, and learns how many events it has missed.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The feature level and the shared settings of a node's cluster.
 //!
-//! Owns what this node's configuration brings to them. `consensus` keeps them. Invariant: [`Node::config`] stays as it was given;
-//! [`Node::settings`] has the values in effect.
+//! Derives this node's proposal from its configuration; `consensus` keeps the result. Invariant:
+//! [`Node::config`] stays as it was given, and [`Node::settings`] has the values in effect.
 
 use super::config::{FRAME_MARGIN, LostMajority};
 use super::{Config, Node, system};

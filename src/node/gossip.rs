@@ -1,7 +1,7 @@
-//! Carries gossip between membership, which knows no network, and transport, which knows no gossip.
+//! Connects membership to the transport, so that neither knows the other.
 //!
-//! Owns nothing but the step between them. Invariant: sending never waits; what does not fit is dropped, and the next
-//! round says the same and more.
+//! Invariant: sending never waits. A message that does not fit is dropped, and the next round
+//! repeats its content.
 
 use super::Node;
 use crate::ids::{FormationId, GroupId};

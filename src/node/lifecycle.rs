@@ -1,7 +1,7 @@
-//! The life of a node: joining, in sync, leaving; and what ends it.
+//! The life of a node: joining, serving, leaving, and the failures that end it.
 //!
-//! Owns the order of these steps. Invariant: a node is ready only after its session is open and messages from every node
-//! whose session is older reach it, so that a subscription made here misses nothing.
+//! Invariant: a node is ready only after its session is open and messages reach it from every node
+//! with an older session, so its subscriptions miss nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,8 @@
-//! The claims that this process holds, kept equal to what the replicated state says of its session.
+//! This process's claims, kept in step with the replicated state.
 //!
-//! Owns the end of a claim that the state no longer has, and the release of a name that nobody here wants: its claim was dropped, or
-//! nobody knows whether it was taken. Invariant: this process does one thing with a name at a time, so a release cannot hit a later claim.
+//! Ends a claim that the state no longer has. Releases a name whose claim was dropped, or whose
+//! request had an unknown outcome. Invariant: this process runs one operation per name at a time,
+//! so a release cannot hit a later claim.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

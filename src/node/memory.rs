@@ -1,6 +1,7 @@
-//! The size of the state as a node tells it, and the warning that the state is nearly full.
+//! Reports the size of the state, and warns when it is nearly full.
 //!
-//! Owns when a node warns. `keyspace/cost/quota.rs` enforces the limit. Invariant: the search for the largest keys holds no lock.
+//! `keyspace/cost/quota.rs` enforces the limit. Invariant: the search for the largest keys holds no
+//! lock.
 
 use std::time::Duration;
 

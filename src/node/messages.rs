@@ -1,7 +1,6 @@
-//! Messages between processes, as programs and ports use them.
+//! The node's API for messages, which delegates to pub/sub.
 //!
-//! Owns nothing but the step from the node's API to pub/sub. Invariant: a subscription is made only on a node that every
-//! other node publishes to.
+//! Invariant: a subscription is made only after every other node publishes to this one.
 
 use std::sync::Arc;
 use std::time::Duration;

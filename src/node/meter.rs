@@ -1,6 +1,6 @@
-//! Counts the requests that this node has answered, and how long they took.
+//! A histogram of the requests that this node has answered, by duration.
 //!
-//! Owns the classes of time. Does not read a clock. Invariant: the classes add up to all requests, so that they make a histogram.
+//! Reads no clock. Invariant: the buckets add up to all requests.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! The assembled node: the API that programs and ports use.
+//! The assembled node: the API for programs and for the Redis and HTTP ports.
 //!
-//! Owns the configuration, the assembly of the rooms below, the life of a node from joining to leaving, its status, and
-//! how requests are split between log and local reads. Does not know ports. Invariant: a node that cannot keep its
-//! promises stops, and says why.
+//! Owns the configuration, the assembly of the lower modules, the lifecycle, the status, and the
+//! split of requests into log entries and local reads. Does not know the ports. Invariant: a node
+//! that cannot keep its guarantees stops, and says why.
 
 mod assembly;
 #[cfg_attr(not(clippy), doc(hidden))]

@@ -1,8 +1,9 @@
-//! Gives the listeners of this node the keyspace notifications and the messages of the entries that it has applied.
+//! Publishes the keyspace notifications and the messages of applied entries to this node's
+//! subscribers.
 //!
-//! Owns the two channels of an event and the task that publishes on them. What is an event, and its name, stands in
-//! `keyspace`. Invariant: nothing of it goes to other nodes, each of which tells its own listeners.
-//! Source: <https://redis.io/docs/latest/develop/use/keyspace-notifications/>, Redis 7.2.
+//! Each event has two channels; `keyspace` defines the events. Invariant: none of this is sent to
+//! other nodes, because each node informs its own subscribers. Source:
+//! <https://redis.io/docs/latest/develop/use/keyspace-notifications/>, Redis 7.2.
 
 use bytes::Bytes;
 

@@ -1,8 +1,8 @@
-//! Reads: what a node answers from its own state.
+//! Answers reads from this node's state.
 //!
-//! Owns what becomes of a read that comes across a key whose time has passed while the log still has it: the log is asked, since an
-//! entry that is under way may keep the key. What else a caller asks stands in `requests.rs`. Invariant: no confirmed read sees a key
-//! that an earlier one did not see any more.
+//! If a read finds a key whose deadline has passed but which the log has not expired, it asks the
+//! log, because a pending entry may extend the deadline. Invariant: once a confirmed read has seen
+//! a key expired, no later one sees it.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! Where the Redis ports of the nodes are, and which of them serve.
+//! The addresses of the nodes' Redis ports, and which of them are serving.
 //!
-//! Owns the choice and its order. Does not open a port: whoever does tells its address here. Invariant: every node puts the
-//! node that has served longest first, so that clients which follow the first one move only when they must.
+//! The code that opens a port announces its address here. Invariant: every node lists the
+//! longest-serving node first, so clients that follow the first one move only when they must.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

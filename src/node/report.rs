@@ -1,6 +1,6 @@
-//! Gathers the node's status from its rooms.
+//! Builds the node's status from the reports of its modules.
 //!
-//! Owns how their reports become one. Does not decide anything. Invariant: never waits.
+//! Invariant: it never waits.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Requests: what goes through the log, what is read here, and in which order.
+//! Splits a caller's requests into confirmed reads, writes, and reads that follow those writes.
 //!
-//! Owns the split of a caller's requests into reads that must be confirmed, writes, and reads behind them. Invariant:
-//! a caller's requests take effect in their order, and a read behind a write of the same call sees it.
+//! Invariant: a caller's requests take effect in order, and a read sees the earlier writes of the
+//! same call.
 
 use std::pin::pin;
 

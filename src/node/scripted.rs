@@ -1,7 +1,8 @@
 //! The messages that scripts publish.
 //!
-//! Owns what the node that was asked does for them. From level 3 on they belong to their log entry, and `notify.rs` delivers them; below,
-//! this node sends them. Invariant: what a caller publishes after the reply comes behind them.
+//! From level 3 on they belong to their log entry, and `notify.rs` delivers them. Below that level,
+//! the node that received the script sends them. Invariant: they precede anything that the caller
+//! publishes after the reply.
 
 use super::Node;
 use crate::command::reply::Message;

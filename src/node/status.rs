@@ -1,7 +1,7 @@
-//! What a node says of itself and of its cluster, as data for `/status`, `/readyz` and `/metrics`.
+//! The status of a node and its cluster, as data for `/status`, `/readyz` and `/metrics`.
 //!
-//! Owns the JSON shape, which monitoring reads: fields are added, never renamed. Does not gather the facts. Invariant: ids are
-//! text of 13 hexadecimal digits, as in logs, and a [`State`] other than `Ready` comes with its reason.
+//! Monitoring reads this JSON, so fields are added but never renamed. Invariants: ids are 13
+//! hexadecimal digits, as in logs; a [`State`] other than `Ready` has a reason.
 
 use std::collections::BTreeMap;
 use std::fmt;

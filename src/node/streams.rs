@@ -1,7 +1,7 @@
 //! Readers that wait for entries of streams (`XREAD` with `BLOCK`).
 //!
-//! Owns the wait. Which entries there are, the keyspace tells; when to look again, consensus. Invariant: the log hears nothing of it, so
-//! that a wait costs the cluster no more than a read.
+//! The keyspace provides the entries, and consensus says when to look again. Invariant: nothing
+//! enters the log, so a wait costs the cluster no more than a read.
 
 use std::pin::pin;
 

@@ -1,7 +1,7 @@
-//! What becomes of the state when a node leaves: who has it after this one.
+//! Hooks in a node's leave, at which a higher layer can hand the state over or save it.
 //!
-//! Owns the moments of a leave at which somebody above may see to that. Does not know what is done there; `rendezvous`
-//! does. Invariant: behind the first the node serves nobody new, and at the last it answers nothing any more.
+//! `rendezvous` uses them. Invariant: after the first hook the node serves no new client, and at
+//! the last one it answers nothing.
 
 use std::fmt;
 use std::time::Duration;

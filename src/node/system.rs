@@ -1,7 +1,8 @@
-//! What the system tells of this process and its machine: memory and processor time.
+//! Reads the memory and processor time of this process and its machine, from Linux' /proc and
+//! cgroups.
 //!
-//! Owns the reading of Linux' /proc and cgroups. Does not ask the allocator, which belongs to the program. Invariant: what the system does
-//! not tell is absent, and never zero.
+//! Does not ask the allocator, which belongs to the program. Invariant: an unknown figure is
+//! absent, never zero.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Byte streams between the nodes of the cluster.
 //!
-//! Owns where a node is reached, and when its streams break; `tunnel` carries the bytes. Invariant: a stream does not outlast the
-//! session of either end, so a peer's death shows as soon as the cluster knows of it.
+//! Finds a node's address, and decides when its streams break. `tunnel` carries the bytes.
+//! Invariant: a stream ends with the session of either end, so a peer's death shows as soon as the
+//! cluster knows of it.
 
 use super::Node;
 use crate::ids::NodeId;

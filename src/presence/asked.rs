@@ -1,7 +1,7 @@
-//! What a presence is asked, as the words of Redis commands.
+//! Turns a presence call, given as Redis commands, into a request to the keyspace.
 //!
-//! Owns how words become a request to the keyspace and how the replies of a transaction come together, and which
-//! commands may be done twice. Pure. Invariant: what cannot be parsed is a reply, as it is from a Redis server.
+//! Also combines the replies of a transaction, and knows which commands are safe to repeat. Pure.
+//! Invariant: a parse error is a reply, as it is from Redis.
 
 use bytes::Bytes;
 

@@ -1,7 +1,7 @@
-//! A presence over a node: what its processes share is replicated, reads come from this process' own memory.
+//! A presence over a node: writes are replicated, and reads come from this process's memory.
 //!
-//! Owns how a call meets a cluster that has no leader for a while, and which writes go with the process. Does not know what
-//! commands do. Invariant: what may have been done is done again only if it leaves the same behind.
+//! Handles calls while there is no leader, and decides which writes are bound to the process.
+//! Invariant: a call with an unknown outcome is retried only if it is idempotent.
 
 use std::sync::Arc;
 use std::time::Duration;

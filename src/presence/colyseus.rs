@@ -1,11 +1,11 @@
-//! What of a presence is Colyseus' own: which keys go with a process, and remote calls that fail at once when nobody can
-//! answer them any more.
+//! The parts of a presence that are specific to Colyseus: which keys are bound to a process, and
+//! remote calls that fail at once when their target is gone.
 //!
-//! Colyseus publishes `[method, requestId, arguments]` to `p:<process>` or `$<room>`, listens to `ipc:<requestId>` for
-//! `[0, result]` or `[1, error]`, and gives up after two seconds. Owns the calls of this process that are under way, and the
-//! error in place of those two seconds. Does not own the calls themselves. Invariant: an error is given only when every peer that
-//! there is has said that nobody listens to the target: never for a process that is slow or stalls.
-//! Source: `@colyseus/core` 0.16 to 0.18, `IPC.ts`.
+//! Colyseus publishes `[method, requestId, arguments]` to `p:<process>` or `$<room>`. It listens to
+//! `ipc:<requestId>` for `[0, result]` or `[1, error]`, and gives up after two seconds. This file
+//! tracks the pending calls and answers with an error instead of that timeout. Invariant: the error
+//! is given only when every peer has reported no subscriber for the target, never for a slow or
+//! stalled process. Source: `@colyseus/core` 0.16 to 0.18, `IPC.ts`.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fmt;

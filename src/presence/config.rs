@@ -1,7 +1,6 @@
 //! The settings of a presence over a node.
 //!
-//! Owns their defaults. The presence is part of a game process, so they are handed in by it and stand in no file of ours.
-//! Invariant: each is enforced where its key says.
+//! The game process passes them in, so they are not in the configuration file.
 
 use std::time::Duration;
 

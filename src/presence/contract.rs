@@ -1,7 +1,7 @@
-//! The contract of a presence: 33 calls, as the game servers that wrote for Redis know them.
+//! The presence trait: the 33 calls that game servers know from Redis-based presences.
 //!
-//! Owns what each call means, and the calls that are one Redis command. Does not know who replies. Invariant: Redis 7.2's
-//! replies are the reference; where a Node.js presence hides a reply, it is given here.
+//! Defines each call, and implements those that are one Redis command. Invariant: Redis 7.2's
+//! replies are the reference; a reply that a Node.js presence hides is returned here.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
-//! What can go wrong with a presence, by what the caller can do about it.
+//! The errors of a presence, by what the caller can do about them.
 //!
-//! Owns this room's one error. Does not log. Invariant: an error says whether the command may have had its effect:
-//! [`Error::effect_is_none`].
+//! Invariant: [`Error::effect_is_none`] says whether the command certainly had no effect.
 
 use std::time::Duration;
 

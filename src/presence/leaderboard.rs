@@ -1,7 +1,6 @@
-//! Leaderboards and queues by rank: members with scores, in their order, for any presence.
+//! Leaderboards and priority queues for any presence, as commands on sorted sets.
 //!
-//! Owns the calls that are Redis commands on sorted sets. Does not know who replies. Invariant: ranks count from 0 at the highest
-//! score, as players read a leaderboard.
+//! Invariant: ranks count from 0 at the highest score, as players read a leaderboard.
 
 use std::time::Duration;
 

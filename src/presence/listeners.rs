@@ -1,8 +1,7 @@
-//! Who listens to what, over all subscriptions of one presence.
+//! The topics and listeners of all subscriptions of one presence.
 //!
-//! Owns the table of topics and listeners, and how subscriptions end. Does not carry messages: each listener has its queue in
-//! `pubsub`. Invariant: the side that messages come from is told of the first listener of a topic and of the last one gone,
-//! in the order in which that happened.
+//! Each listener has its queue in `pubsub`. Invariant: the message source is told when a topic gets
+//! its first listener and loses its last, in the order of these events.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};

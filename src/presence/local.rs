@@ -1,7 +1,6 @@
-//! A presence of one process: no network, no other process.
+//! A presence for a single process, without a network.
 //!
-//! Owns the task side of it: time, waiting, topics. What commands do is the keyspace's, as in a cluster. Invariant: it replies as
-//! a cluster does.
+//! Adds time, waiting and topics to a keyspace. Invariant: it replies as a cluster does.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! The state of a presence of one process: a keyspace of its own, whose log is not kept.
+//! The state of a local presence: its own keyspace, without a stored log.
 //!
-//! Owns the one session that everything is asked in, and who waits for elements of lists. Does not know tasks. Invariant: each call
-//! is one entry at the time it is given, so that what a cluster would reply is replied here.
+//! Has one session, and the clients that wait for list elements. Invariant: each call is one entry
+//! at the given time, so the replies equal a cluster's.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,8 +1,8 @@
-//! The presence of game servers: what their processes share, how they talk, and the listing of their rooms.
+//! The presence of game servers: shared state, messages, and the listing of game rooms.
 //!
-//! Owns [`Presence`], its subscriptions, the [`driver`] of matchmaking, and their implementations: in one process, over a
-//! [`Node`](crate::node::Node), and against a Redis server. Does not know how state is replicated. Invariant: the
-//! implementations give the same replies, so that changing one for another is one line; Redis decides what is right.
+//! Has [`Presence`], its subscriptions and the matchmaking [`driver`]. Each is implemented in one
+//! process, over a [`Node`](crate::node::Node), and against a Redis server. Invariant: the
+//! implementations give the same replies as Redis, so switching takes one line.
 
 mod asked;
 mod cluster;

@@ -1,8 +1,8 @@
-//! How long a call is tried again, and how much of that it has spent in a queue.
+//! The time budget of a call, across its retries and its time in a queue.
 //!
-//! Owns the count of the time that passed while this process ran. Does not know what is tried. Invariants: a call takes no longer
-//! than its patience, however many tries, steps and turns it is made of; a process that was stopped for long has as much patience
-//! left as before, so that its calls do not fail the moment it wakes.
+//! Counts only time in which this process ran. Invariants: a call never exceeds its budget, however
+//! many attempts and steps it has; a process that was stopped keeps its remaining budget, so its
+//! calls do not fail when it wakes.
 
 use std::pin::pin;
 use std::time::Duration;

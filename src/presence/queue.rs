@@ -1,7 +1,7 @@
-//! Calls in the order in which they were made, for callers that do not await one before they make the next.
+//! Runs calls in order, for callers that do not await each call before the next.
 //!
-//! Owns the one queue of an embedding program, such as a Node.js process whose calls return promises. Does not know what is
-//! asked. Invariant: what was submitted first takes effect first, and whatever is submitted is answered once.
+//! An embedding program, such as a Node.js process, has one such queue. Invariant: calls take
+//! effect in the order of their submission, and each is answered once.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Replies as the values that a presence gives.
+//! Converts replies to the values that a presence returns.
 //!
-//! Owns the step from a reply to a number, a flag, a value or many of them. Pure. Invariant: a refusal becomes
-//! [`Error::Refused`] with its text, and a shape that the command never has becomes [`Error::Unexpected`].
+//! Pure. Invariant: an error reply becomes [`Error::Refused`] with its text, and a reply of the
+//! wrong shape becomes [`Error::Unexpected`].
 
 use bytes::Bytes;
 

@@ -1,7 +1,7 @@
-//! One subscription as its owner holds it: a queue of messages, in order, and the news that some are missing.
+//! One subscription: an ordered queue of messages and loss reports.
 //!
-//! Owns nothing but its ends: who listens to what stands in `listeners`, the queue in `pubsub`. Invariant: what is missing is told
-//! before the next message; dropped, it listens to nothing any more.
+//! `listeners` tracks the topics, and `pubsub` has the queue. Invariants: a loss is reported before
+//! the next message; dropping it unsubscribes.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
 //! The settings of pub/sub on this node.
 //!
-//! Owns their defaults. Does not check relations between rooms. Invariant: each limit is enforced where its key says, with an
-//! error or a counter that names it.
+//! Invariant: each limit is enforced where its key says, with an error or a counter that names it.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! What can go wrong with listening and publishing, by what the caller can do about it.
+//! The errors of subscribing and publishing, by what the caller can do about them.
 //!
-//! Owns this room's one error. Does not log. Invariant: an error about a limit names the limit and both numbers.
+//! Invariant: an error about a limit names the limit and both numbers.
 
 use std::time::Duration;
 

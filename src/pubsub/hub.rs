@@ -1,8 +1,8 @@
-//! The heart of pub/sub on this node: all tables behind one lock, and delivery.
+//! All pub/sub tables of this node, behind one lock.
 //!
-//! Owns the lock and what happens under it. Does not wait for anything while holding it. Invariant: a message is given to
-//! its local listeners and to the peer streams under the lock, so that this node has one order of messages, subscriptions and
-//! their ends.
+//! Nothing waits while the lock is held. Invariant: a message goes to local subscribers and to the
+//! peer streams under the lock, so this node has one order of messages, subscribes and
+//! unsubscribes.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,6 @@
-//! What is published and what arrives.
+//! Messages, the three kinds of subscription, and loss reports.
 //!
-//! Owns the shape of a message, of the three ways to listen, and of the news that something is missing. Invariant: a large
-//! payload is shared, never copied per subscriber.
+//! Invariant: a large payload is shared, never copied per subscriber.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

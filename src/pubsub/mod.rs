@@ -1,8 +1,9 @@
-//! Messages to listeners: on this node, and by one ordered peer stream to every other node. Not through Raft.
+//! Pub/sub: messages to subscribers on this node, and over one ordered peer stream to each other
+//! node. Does not use Raft.
 //!
-//! Owns subscriptions, delivery and the peer streams. Does not know who is a member: it is told whom to link. Invariants: when
-//! `subscribe` has returned, every later publish on any linked node is delivered here; one publisher's messages arrive in
-//! their order, each at most once.
+//! Owns subscriptions, delivery and the peer streams. The node tells it which peers to link.
+//! Invariants: after `subscribe` has returned, every later publish on any linked node is delivered
+//! here; one publisher's messages arrive in order, each at most once.
 //!
 //! ```text
 //!  publish ──► hub (one lock) ──► table ──► queue ──► Subscriber::receive

@@ -1,7 +1,8 @@
-//! Publishing: to this node's listeners and onto the peer streams at once, and the count afterwards.
+//! Publishes a message to local subscribers and to the peer streams at once, and then counts its
+//! receivers.
 //!
-//! Owns the one place where a message enters. Does not write to streams. Invariant: what one caller publishes is delivered and
-//! queued in the order of its calls, whether or not it waits for the counts.
+//! Invariant: one caller's messages are delivered and queued in the order of its calls, whether or
+//! not it waits for the counts.
 
 use std::sync::Arc;
 

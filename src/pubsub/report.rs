@@ -1,6 +1,6 @@
-//! What the peer streams have carried and lost, and what the subscribers wait for and lost, for the status.
+//! Status reports on the peer streams and the subscribers: what was sent, queued and lost.
 //!
-//! Owns the shape of the report. Does not count. Invariant: what was lost is in one of its numbers.
+//! Invariant: every loss appears in one of the numbers.
 
 use std::cmp::Reverse;
 use std::net::SocketAddr;

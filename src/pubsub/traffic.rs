@@ -1,6 +1,6 @@
-//! How many messages a node has had to do with.
+//! Counts the messages that this node has handled, without losses.
 //!
-//! Owns the counts, which grow under the lock of the tables. Counts no losses. Invariant: they never go back.
+//! The counts change under the lock of the tables. Invariant: they never decrease.
 
 /// How many messages this node has had to do with since its start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,6 +1,6 @@
-//! A place in a string that holds several elements.
+//! A cursor over a string that holds several elements.
 //!
-//! Owns how bytes and numbers are taken from there. Does not know what they mean. Invariant: nothing is taken behind the end.
+//! Invariant: it never reads past the end.
 
 use bytes::Bytes;
 

@@ -1,7 +1,6 @@
-//! An RDB file, key by key.
+//! Reads an RDB file key by key.
 //!
-//! Owns what stands between the keys. Gives one key at a time, so that a reader holds no more than its largest value. Invariant: a
-//! file whose checksum does not fit ends in an error.
+//! A reader holds at most the largest value in memory. Invariant: a wrong checksum gives an error.
 
 use std::collections::BTreeSet;
 use std::io::Read;

@@ -1,7 +1,7 @@
-//! Bytes on their way in: numbers, lengths and strings, counted and summed.
+//! Reads numbers, lengths and strings, while it counts and checksums the bytes.
 //!
-//! Owns what can go wrong with them, and the limits of what one value may become. Does not know types of values. Invariant: memory
-//! is taken for bytes that have come, or for at most [`lzf::RATIO_MAX`] times as many.
+//! Enforces the limits on one value. Invariant: it allocates only for bytes that have arrived, or
+//! for at most [`lzf::RATIO_MAX`] times as many.
 
 use std::io::{self, ErrorKind, Read};
 

@@ -1,6 +1,7 @@
-//! Listpacks: the form in which Redis 7 packs small collections, and all versions the entries of streams.
+//! Listpacks: how Redis 7 packs small collections, and how all versions pack stream entries.
 //!
-//! Owns how one element stands there, both ways. Invariant: what is written is read back, by Redis too. Source: Redis 7.2, `listpack.c`.
+//! Encodes and decodes one element. Invariant: both this code and Redis can read what is written.
+//! Source: Redis 7.2, `listpack.c`.
 //!
 //! ```text
 //! listpack   bytes, u32 | elements, u16 | element … | 0xff

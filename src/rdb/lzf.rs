@@ -1,7 +1,7 @@
-//! LZF, in which Redis compresses long strings.
+//! Decompresses LZF, which Redis uses for long strings.
 //!
-//! Owns the way back alone: nothing is compressed here. Invariant: the output is never longer than the caller said, whatever the
-//! input asks for. Source: LibLZF, `lzf_d.c`.
+//! Invariant: the output never exceeds the length that the caller gave, whatever the input says.
+//! Source: LibLZF, `lzf_d.c`.
 
 /// The most bytes that one byte of input can become: three of them copy 264.
 pub(super) const RATIO_MAX: u64 = 88;

@@ -1,8 +1,8 @@
-//! Redis' own formats: what `DUMP` gives and what an RDB file holds, as plain data and back.
+//! Converts between plain data and Redis' own formats: `DUMP` payloads and RDB files.
 //!
-//! Owns every encoding in which Redis 2.4 to 8.8 and Valkey 8 and 9 write a value, and the plain one in which values are written here.
-//! Does not know the keyspace, and opens no file: it reads from whatever is handed in. Invariants: no bytes make it panic; memory
-//! grows with the bytes that have come, never with a length that they name.
+//! Reads every encoding of Redis 2.4 to 8.8 and Valkey 8 and 9, and writes a plain one. Does not
+//! know the keyspace, and opens no file. Invariants: no input causes a panic; memory grows with the
+//! bytes that have arrived, never with a length that they declare.
 //!
 //! ```text
 //! file     "REDIS" | version, four digits | aux field, database, key … | 255 | CRC64, u64

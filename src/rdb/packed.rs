@@ -1,7 +1,7 @@
-//! Small collections that Redis writes as one string: elements one behind the other.
+//! The older encodings of small collections: ziplist, zipmap and intset.
 //!
-//! Owns their older forms: ziplist, zipmap and intset; `listpack.rs` has the newest. Invariant: an
-//! element is a part of the string, so that no length in it makes anything grow. Source: Redis 7.2, `ziplist.c`, `zipmap.c`, `intset.c`.
+//! `listpack.rs` has the newest one. Invariant: an element is a slice of the input, so no declared
+//! length causes an allocation. Source: Redis 7.2, `ziplist.c`, `zipmap.c`, `intset.c`.
 
 use std::io::Read;
 

@@ -1,6 +1,6 @@
-//! What `DUMP` gives: one value with its version and its checksum.
+//! Reads a `DUMP` payload for `RESTORE`: one value with its version and checksum.
 //!
-//! Owns the way back, which `RESTORE` takes. Invariant: a payload whose checksum does not fit is not looked at.
+//! Invariant: a payload with a wrong checksum is not parsed.
 
 use super::crc::crc64;
 use super::input::{Error, Input, Limits};

@@ -1,6 +1,6 @@
-//! One value, in any of the encodings that Redis has had for its type.
+//! Reads one value, in any encoding that Redis has used for its type.
 //!
-//! Owns what the numbers of the types mean. Source: Redis 7.4, `rdbLoadObject`.
+//! Source: Redis 7.4, `rdbLoadObject`.
 
 use std::io::Read;
 

@@ -1,7 +1,7 @@
-//! Streams as plain data, and how Redis writes them.
+//! Streams as plain data, and their encoding in Redis: entries, groups and consumers.
 //!
-//! Owns the entries, groups and consumers of one. Entries stand in listpacks of some hundred, each of which begins with the fields
-//! that most of its entries have. Source: Redis 7.2, `t_stream.c` and `rdbSaveObject`.
+//! Entries are stored in listpacks of a few hundred. Each listpack begins with the fields that most
+//! of its entries have. Source: Redis 7.2, `t_stream.c` and `rdbSaveObject`.
 
 use std::collections::BTreeMap;
 use std::io::Read;

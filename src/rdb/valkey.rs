@@ -1,7 +1,7 @@
-//! Payloads and files for Valkey 9, made from those for Redis.
+//! Converts payloads and files from Redis' format to that of Valkey 9.
 //!
-//! Owns the one difference: each of the two stores a hash with deadlines in a type that the other refuses. Invariant: every other
-//! value keeps its encoding.
+//! They differ in one point: each stores a hash with deadlines in a type that the other refuses.
+//! Invariant: every other value keeps its encoding.
 
 use std::io::{self, Read, Write};
 

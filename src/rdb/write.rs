@@ -1,8 +1,9 @@
-//! Values in the plainest encodings, which the oldest versions of Redis read.
+//! Writes values in the plainest encodings, which old versions of Redis can read.
 //!
-//! Owns how a count, a string and a score are written, and the frame of a file and of a payload. Who has a collection writes its
-//! elements piece by piece. Invariant: nothing is compressed or packed, so that Redis 5 reads all but what it does not have:
-//! fields that expire need Redis 7.4, the counters of streams Redis 7.0.
+//! Writes counts, strings, scores, and the frame of a file or payload. The caller writes a
+//! collection's elements piece by piece. Invariant: nothing is compressed or packed, so Redis 5
+//! reads everything that it supports. Expiring fields need Redis 7.4, and the counters of streams
+//! need Redis 7.0.
 
 use super::crc::crc64;
 

@@ -1,12 +1,13 @@
-//! Requests out of a read buffer, resumable at any byte.
+//! Decodes requests from a read buffer, and can resume at any byte.
 //!
-//! Owns the grammar of requests (multibulk and inline), its limits and Redis' texts for what breaks them. Does not read
-//! from a socket and knows no command. Invariants: memory follows the bytes that arrived, never a claimed length; no byte
-//! is looked at twice; a value is copied at most once.
+//! Handles multibulk and inline requests, their limits, and Redis' error texts. Invariants: memory
+//! follows the bytes that arrived, never a declared length; no byte is scanned twice; a value is
+//! copied at most once.
 //!
-//! Copying: an argument is copied once, into its own allocation, so that a value kept for long does not keep the read
-//! buffer. One of [`LARGE`] bytes or more that is still arriving gets the read buffer for itself: what is already here
-//! moves to a fresh one (this part's one copy), the rest is read into its place, and the whole is taken out uncopied.
+//! An argument is copied into its own allocation, so that a stored value does not keep the read
+//! buffer alive. An argument of [`LARGE`] bytes or more that is still arriving gets its own read
+//! buffer instead. The part that has arrived is copied there, the rest is read in place, and the
+//! whole is taken without another copy.
 
 use bytes::{Buf, Bytes, BytesMut};
 

@@ -1,8 +1,7 @@
-//! Replies into a write buffer, in the protocol version of the client.
+//! Encodes replies into a write buffer, in the client's protocol version.
 //!
-//! Owns the bytes of each reply type and what RESP2 gives instead of what it lacks. Does not decide what is replied.
-//! Invariant: whatever text is passed in, exactly one reply of the asked type comes out (no CR or LF is let through
-//! into a line).
+//! Includes RESP2's substitutes for the types that it lacks. Invariant: any text gives exactly one
+//! reply of the requested type, because no CR or LF gets into a line.
 
 use bytes::{BufMut, BytesMut};
 

@@ -1,7 +1,7 @@
 //! Splits an inline request into words, with quotes and escapes.
 //!
-//! Owns the quoting rules of a request that is typed as one line. Does not find the end of the line.
-//! Invariant: work is linear in the line; no word is longer than the line.
+//! The caller finds the end of the line. Invariants: the work is linear in the line's length; no
+//! word is longer than the line.
 
 use bytes::Bytes;
 

@@ -1,8 +1,8 @@
-//! Redis protocol bytes ↔ requests and replies, of both protocol versions.
+//! Encodes and decodes the Redis protocol, in both versions.
 //!
-//! Owns how bytes become the words of a request ([`Decoder`]), how a reply becomes bytes ([`Encoder`]), and how a client
-//! reads replies back ([`decode_value`]). Pure: no socket, no task, and no knowledge of any command.
-//! Invariant: no input panics, no claimed length reserves memory before its bytes are here, no work is quadratic.
+//! [`Decoder`] reads requests, [`Encoder`] writes replies, and [`decode_value`] reads replies as a
+//! client does. Pure, and knows no command. Invariants: no input causes a panic; a declared length
+//! reserves no memory before its bytes arrive; no work is quadratic.
 
 mod decode;
 mod encode;

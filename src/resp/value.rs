@@ -1,8 +1,7 @@
-//! Replies read back, as a client does.
+//! Decodes replies of both protocol versions into a [`Value`], as a client does.
 //!
-//! Owns [`Value`], the reply types of both protocol versions, and how one is taken off a read buffer. Serves the bridge,
-//! tests and load clients. Invariant: a reply is built only when all its bytes are here, so memory follows
-//! the bytes that arrived; nesting and length are bounded.
+//! Used by the bridge, tests and load clients. Invariants: a reply is built only when all its bytes
+//! have arrived; nesting and length are bounded.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,7 +1,7 @@
-//! The library `redis` that scripts call, but for the commands.
+//! The functions and constants of the Lua library `redis`, except for the calls of commands.
 //!
-//! Owns its functions and constants. Those that end a script's debugging or choose how it is replicated do nothing: a script takes effect as a
-//! whole or not at all. Source: Redis 7.2, `script_lua.c` and `eval.c`.
+//! The functions for debugging and for the replication mode do nothing, because a script takes
+//! effect as a whole or not at all. Source: Redis 7.2, `script_lua.c` and `eval.c`.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};

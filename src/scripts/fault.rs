@@ -1,6 +1,6 @@
-//! Errors of scripts: how Rust raises them in Lua, and what stops a script for good.
+//! Errors of scripts: how Rust raises them in Lua, and which of them stop a script for good.
 //!
-//! Owns the way of an error between the two. Invariant: a script that was stopped stays stopped, whatever it catches.
+//! Invariant: a stopped script stays stopped, whatever it catches.
 
 use std::sync::Arc;
 

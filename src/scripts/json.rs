@@ -1,6 +1,7 @@
 //! The library `cjson`: values as JSON.
 //!
-//! Owns writing, and the settings that a script can change for itself. Reading stands in `json_read.rs`. Source: lua-cjson 2.1.0 of Redis 7.2.
+//! Has the encoder, and the settings that a script can change. The decoder is in `json_read.rs`.
+//! Source: lua-cjson 2.1.0 of Redis 7.2.
 
 use std::sync::Arc;
 

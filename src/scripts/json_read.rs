@@ -1,6 +1,6 @@
 //! Reads JSON as `cjson.decode` does.
 //!
-//! Owns what counts as JSON: a little more than the standard has. Source: lua-cjson 2.1.0 of Redis 7.2.
+//! It accepts a little more than standard JSON. Source: lua-cjson 2.1.0 of Redis 7.2.
 
 use mlua::{Lua, Value};
 

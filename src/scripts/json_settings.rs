@@ -1,6 +1,6 @@
-//! What scripts can change of `cjson`.
+//! The settings of `cjson` that scripts can change, and their defaults.
 //!
-//! Owns the defaults. Source: lua-cjson 2.1.0 of Redis 7.2.
+//! Source: lua-cjson 2.1.0 of Redis 7.2.
 
 /// What scripts can change.
 #[derive(Clone, Copy, Debug)]

@@ -1,6 +1,6 @@
-//! What scripts may use: time and memory.
+//! The limits on a script's time and memory.
 //!
-//! Owns the settings, and who watches over the time. Ends no script; `sandbox.rs` does.
+//! `sandbox.rs` ends a script that exceeds them.
 
 use std::sync::Arc;
 use std::time::Duration;

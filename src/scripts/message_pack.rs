@@ -1,6 +1,7 @@
 //! The library `cmsgpack`: values as MessagePack.
 //!
-//! Source: `lua_cmsgpack.c` of Redis 7.2. Invariant: neither a table that holds itself nor a lying length takes more memory than there is.
+//! Source: `lua_cmsgpack.c` of Redis 7.2. Invariant: neither a cyclic table nor a false length can
+//! exhaust memory.
 
 use mlua::{Lua, MultiValue, Table, Value};
 

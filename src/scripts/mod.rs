@@ -1,7 +1,8 @@
-//! Runs Lua scripts against something that executes commands.
+//! Runs Lua scripts. The caller executes their commands.
 //!
-//! Owns the engine `mlua`, the world that scripts see, and the limits of a run. Does not know where a script comes from, nor what becomes of what
-//! it has written. Invariant: no script sees anything of another one, and none outlives its limits.
+//! Owns the `mlua` engine, the scripts' environment, and the limits of a run. Does not know where a
+//! script comes from, or what happens to its writes. Invariant: scripts see nothing of each other,
+//! and none outlives its limits.
 
 #![expect(
     clippy::wildcard_enum_match_arm,

@@ -1,7 +1,8 @@
-//! Lua's patterns, matched in a number of steps that is counted.
+//! A matcher for Lua patterns that counts its steps.
 //!
-//! Owns the matcher. That of Lua is written in C, where nothing stops it: a short pattern can keep it busy for years. Pure: whoever asks for a match says
-//! when it is enough. Invariant: it finds what Lua 5.1 finds. Source: Lua 5.1.5, `lstrlib.c`.
+//! Lua's own matcher is C code that cannot be interrupted, and a short pattern can keep it busy for
+//! years. Here the caller decides when to stop. Pure. Invariant: it finds what Lua 5.1 finds.
+//! Source: Lua 5.1.5, `lstrlib.c`.
 
 use std::ops::Range;
 

@@ -1,6 +1,6 @@
-//! One state of Lua with the world that scripts see.
+//! One Lua state, with the scripts' environment and their compiled code.
 //!
-//! Owns making it, and the scripts that it has compiled. Invariant: it holds nothing of a script that has ended, but for its compiled text.
+//! Invariant: it keeps nothing of a finished script except the compiled code.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,6 +1,6 @@
-//! The first line of a script, where it says what the script may do.
+//! Parses a script's first line, whose flags say what the script may do.
 //!
-//! Owns its words. Source: Redis 7.2, `evalExtractShebangFlags`.
+//! Source: Redis 7.2, `evalExtractShebangFlags`.
 
 use crate::command::Error;
 

@@ -1,6 +1,7 @@
-//! The functions of `string` that work through patterns, and `string.rep`.
+//! The pattern functions of Lua's `string` library, and `string.rep`.
 //!
-//! Owns what takes long in C, where nothing stops it: these count their steps. Source: Lua 5.1.5, `lstrlib.c`.
+//! They replace C code that cannot be interrupted, and count their steps. Source: Lua 5.1.5,
+//! `lstrlib.c`.
 
 use std::sync::Arc;
 

@@ -1,6 +1,7 @@
-//! Values on their way between the keyspace and Lua.
+//! Converts replies and arguments between the keyspace and Lua, as Redis does in both protocol
+//! versions.
 //!
-//! Owns Redis' conversions of replies, in both protocol versions, and of arguments. Source: Redis 7.2, `script_lua.c`.
+//! Source: Redis 7.2, `script_lua.c`.
 
 use bytes::Bytes;
 use mlua::{Lua, MultiValue, Table, Value};

@@ -1,7 +1,7 @@
-//! A snapshot in a file of its own, outside any data folder: what a backup is.
+//! Reads a backup: a snapshot file at any path, outside a data folder.
 //!
-//! Owns reading such a file from any path. Its layout is that of every snapshot file. Does not know what head and chunks
-//! mean. Invariant: nothing is given out of a piece whose checksum does not fit, and a file that was cut short ends in an error.
+//! Does not interpret its head or chunks. Invariants: no data is returned from a piece with a wrong
+//! checksum; a truncated file gives an error.
 
 use std::fs::File;
 use std::io::BufReader;

@@ -1,7 +1,7 @@
-//! What storage asks of a disk: one folder of files, without sub-folders.
+//! The disk trait: one folder of files, without sub-folders.
 //!
-//! Owns the contract between the log and what it is written to. Does not hold a byte. Invariant: what was written is there
-//! after a power cut only once `sync_data` has returned, and a name only once `sync_folder` has.
+//! Invariant: data survives a power cut only after `sync_data` has returned, and a name only after
+//! `sync_folder` has.
 
 use std::fmt;
 use std::io;

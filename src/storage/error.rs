@@ -1,7 +1,6 @@
-//! What can go wrong with a disk, and what was found on it.
+//! Disk errors and damage. Each text is one line that names the file and the offset.
 //!
-//! Owns the texts: one line, with the file and where in it. Does not decide what follows. Invariant: after an error of a
-//! write or a sync nothing is written to the same store any more.
+//! Invariant: after a failed write or sync, nothing more is written to that store.
 
 use std::io;
 use std::sync::Arc;

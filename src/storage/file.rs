@@ -1,7 +1,8 @@
-//! Snapshots in files: written under another name piece by piece, synced, then renamed; read back with every byte checked.
+//! Snapshot files: written in pieces under a temporary name, synced, then renamed. Every byte is
+//! checked on reading.
 //!
-//! Owns the layout of such a file, of which a backup is another one. Does not know what head and chunks mean. Invariant: a file
-//! under its final name was synced whole, so that whatever is wrong with it is damage.
+//! A backup has the same layout. Invariant: a file under its final name was fully synced, so any
+//! fault in it is damage.
 //!
 //! ```text
 //! file     "QUORSNAP" | format version, u32 | piece | piece … | last piece

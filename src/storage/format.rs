@@ -1,7 +1,7 @@
-//! The bytes of a log segment: sectors, frames over them, records in those.
+//! The layout of a log segment: sectors hold frames, and frames hold records.
 //!
-//! Owns the layout and its checks. Reads and writes no file. Invariant: a sector that was written never looks like one that
-//! was not, or not whole, since its last byte is a mark that no single flipped bit makes zero.
+//! Does no I/O. Invariant: a written sector never looks unwritten or partly written, because its
+//! last byte is a mark that no single flipped bit makes zero.
 //!
 //! ```text
 //! segment  sectors of 512 bytes; those that were not written yet are zeros, or beyond the end of the file
@@ -11,7 +11,7 @@
 //! record   kind, u8 | length, u32 | bytes
 //! ```
 //!
-//! All numbers are little endian. The frames of all segments are numbered through.
+//! All numbers are little endian. Frame numbers continue across segments.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

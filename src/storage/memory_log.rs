@@ -1,6 +1,6 @@
 //! The log in memory: entries under consecutive indexes.
 //!
-//! Owns appending, cutting off the end and forgetting the beginning. Knows neither terms nor votes.
+//! Supports appending, truncating the end and purging the start. Knows neither terms nor votes.
 //! Invariant: entry `i` of the deque has the index `first + i`.
 
 use std::collections::VecDeque;

@@ -1,8 +1,7 @@
-//! What outlives a task, and with a disk the process: the log in memory, the log on disk, snapshots in files, and the disks
-//! they are written to, a real one and a simulated one.
+//! Storage: the log in memory and on disk, snapshot files, and a real and a simulated disk.
 //!
-//! Owns bytes, files and what a power cut leaves of them. Does not know Raft or what an entry holds. Invariants: what was told
-//! to be durable is there after a power cut; what is damaged is an error that names file and place, never other data.
+//! Does not know Raft or the content of entries. Invariants: data reported as durable survives a
+//! power cut; damage gives an error that names the file and offset, never wrong data.
 
 mod backup;
 mod crc;

@@ -1,7 +1,6 @@
-//! Reads and writes of a file at a position, on each system.
+//! Positioned reads and writes of a file, on Unix and Windows.
 //!
-//! Owns the difference between Unix and Windows. Does not know what the files hold. Invariant: the
-//! position that a file has of its own is never used, since Windows moves it with each call here.
+//! Invariant: the file's own cursor is never used, because Windows moves it with each call here.
 
 use std::fs::File;
 use std::io;

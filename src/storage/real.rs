@@ -1,7 +1,7 @@
 //! A folder of the file system as a disk.
 //!
-//! Owns the lock that keeps a second process out. Does not know what the files hold. Invariant: while this lives, no other
-//! process has the same folder open through it.
+//! A lock keeps other processes out. Invariant: while this disk exists, no other process can open
+//! the same folder as a disk.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io;

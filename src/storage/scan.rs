@@ -1,21 +1,23 @@
 //! Reads one segment of the log, and tells a torn tail from damage.
 //!
-//! Owns the verdict. Changes nothing. Invariant: what it takes for torn was surely never acknowledged, as long as the disk
-//! kept what it said it had synced.
+//! Changes nothing. Invariant: a tail judged torn was never acknowledged, provided that the disk
+//! kept what it reported as synced.
 //!
-//! The argument. The writer has one frame under way: it writes it, syncs it, tells those who wait, and only then writes the next.
-//! So when the power goes, all frames but the last were synced, and of the last one each sector is there or is not (a disk
-//! writes a sector whole; what it did not write are the zeros of before, or lies beyond the end of the file). Hence:
+//! Why: the writer handles one frame at a time. It writes the frame, syncs it, acknowledges it, and
+//! only then writes the next. So after a power cut, all frames but the last were synced. Each
+//! sector of the last frame is either present or missing, because a disk writes whole sectors; a
+//! missing one has the old zeros, or is past the end of the file. Therefore:
 //!
-//! - A sector that bears its mark at the end, or what is left of it, was written whole. If its checksum does not fit, it has
-//!   changed since: damage, wherever it stands.
-//! - A frame with missing sectors is a tear if nothing of a later frame was written: it had no acknowledgement. If a sector of a
-//!   later frame is there, which each sector tells by the number it bears, the frame had been synced: damage.
-//! - A later segment is begun only after the last frame of the one before was synced, and then that one is sealed. So a
-//!   segment that is sealed, or has frames behind it, cannot be torn.
+//! - A sector that ends with its mark, or a remnant of it, was written whole. If its checksum is
+//!   wrong, it has changed since. That is damage, wherever it is.
+//! - A frame with missing sectors is a tear if nothing of a later frame was written, because it was
+//!   never acknowledged. Each sector carries its frame's number. If a sector of a later frame
+//!   exists, the frame had been synced, so it is damage.
+//! - A segment is begun only after the previous segment's last frame was synced, and that segment
+//!   is then sealed. So a segment that is sealed, or followed by frames, cannot be torn.
 //!
-//! What it cannot tell: a disk that loses whole sectors of the very last frame after it had said that they were synced, or a
-//! file system that loses the newest segments whole together with the seal that names them.
+//! Two faults cannot be detected: a disk that loses whole synced sectors of the very last frame,
+//! and a file system that loses the newest segments together with the seal that names them.
 
 use bytes::{Bytes, BytesMut};
 

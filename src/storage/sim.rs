@@ -1,8 +1,8 @@
-//! A disk in memory that behaves as badly as a real one may: what was not synced is lost or torn when the power goes,
-//! names too; writes and syncs fail, the disk is full, bits flip.
+//! A simulated disk with the faults of a real one. A power cut loses or tears unsynced data and
+//! names. Writes and syncs fail, the disk fills up, and bits flip.
 //!
-//! Owns what is written and what of it is durable. Invariant: the same calls and the same seed give the same files after
-//! every power cut; what was synced survives each of them, unless somebody asked for a flipped bit.
+//! Invariants: the same calls and seed give the same files after every power cut; synced data
+//! survives, unless a test flips a bit.
 
 use std::collections::BTreeMap;
 use std::io;

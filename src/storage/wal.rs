@@ -1,8 +1,8 @@
 //! The log on disk: segments of frames, written and synced one frame at a time.
 //!
-//! Owns the segments: opening them after a stop or a power cut, the frame under way, new segments, dropping old ones. Does not
-//! know threads or Raft. Invariant: a frame is written only after the one before it was synced; after an error of a
-//! write or a sync nothing is written any more. How a torn tail is told from damage stands in `scan.rs`.
+//! Opens the segments after a stop or a power cut, starts new ones and drops old ones. `scan.rs`
+//! tells a torn tail from damage. Invariants: a frame is written only after the previous one was
+//! synced; after a failed write or sync, nothing more is written.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Who writes the log: one thread that takes all that waits, writes and syncs it at once, and tells those who wait.
+//! The thread that writes the log. It takes all queued batches, writes and syncs them together, and
+//! then acknowledges them.
 //!
-//! Owns the queue. Does not know what is written. Invariants: batches are written in the order in which they were given; nobody is
-//! told before the sync has returned; after a failure everybody is told of it and nothing more is written.
+//! Invariants: batches are written in order; none is acknowledged before its sync has returned;
+//! after a failure, every caller gets the error and nothing more is written.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,7 @@
-//! One beat for all periodic work of a thread.
+//! Aligns the periodic work of a thread to common instants.
 //!
-//! Owns the instants at which such work is due. Waking a thread costs more than a look that finds nothing, so looks fall together.
-//! Invariant: the beats of a period are also beats of each period that divides it.
+//! Waking a thread costs more than a check that finds nothing, so checks run together. Invariant:
+//! each beat of a period is also a beat of every period that divides it.
 
 use std::time::Duration;
 

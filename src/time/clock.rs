@@ -1,7 +1,8 @@
-//! The clocks of a machine: the one that people set, and one that only goes by.
+//! A machine's wall clock and monotonic clock.
 //!
-//! Owns the only readings of either; everything else is handed a [`Clock`]. Timers use `tokio::time`, which follows a paused
-//! clock in tests. Invariant: the steady clock of a machine never goes back, and counts the time that the machine sleeps.
+//! Only this file reads them; other code is given a [`Clock`]. Timers use `tokio::time`, which
+//! follows a paused clock in tests. Invariant: the monotonic clock never goes back, and counts the
+//! time in which the machine is suspended.
 
 use std::fmt;
 use std::sync::Arc;

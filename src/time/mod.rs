@@ -1,7 +1,7 @@
 //! Timestamps, the clocks of a machine, and durations as text.
 //!
-//! Owns what a moment is, and how Unix time and a steady clock are told apart; the clocks themselves stand in `clock.rs`.
-//! Invariant: no decision of the replicated state asks a clock; it is told a [`Timestamp`].
+//! Keeps Unix time and monotonic time apart. Invariant: the replicated state never reads a clock;
+//! it is given a [`Timestamp`].
 
 pub(crate) mod beat;
 mod clock;

@@ -1,7 +1,7 @@
-//! How long a thread has worked.
+//! Reads a thread's processor time.
 //!
-//! Owns the only reading of a thread's processor time. Invariant: a pause of the process does not count, on systems that have such a
-//! clock. On others, all time that goes by counts.
+//! Invariant: a pause of the process does not count, on systems that have such a clock. Other
+//! systems count all elapsed time.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The connections that peers have dialled: who may come in, and the streams they bring.
+//! Admits incoming connections, and accepts their streams.
 //!
 //! ```text
 //! datagrams ─► address validated? ─no─► retry            (costs the sender a round trip, this node no memory)
@@ -6,8 +6,8 @@
 //!                               └─► TLS ─► hello judged ─► streams, each with its purpose first ─► Incoming, datagrams
 //! ```
 //!
-//! Owns admission and its counts. Does not dial. Invariant: a stranger holds at most one counted handshake for at most
-//! the handshake timeout.
+//! Invariant: an unauthenticated peer holds at most one counted handshake, for at most the
+//! handshake timeout.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};

@@ -4,8 +4,8 @@
 //! request:  number u64 | bytes                    answer:  number u64 | 0 given, 1 declined: u8 | bytes
 //! ```
 //!
-//! Owns the numbers and the tables of who waits. Does not know what is asked. Invariant: a number is used once per stream and
-//! its table dies with the stream, so that an answer reaches the caller of its request or nobody.
+//! Numbers the requests, and tracks their callers. Invariant: a number is used once per stream, and
+//! the table ends with its stream, so an answer never reaches the wrong caller.
 
 use std::collections::BTreeMap;
 use std::future::Future;

@@ -1,7 +1,7 @@
-//! Why connections and streams end: the codes on the wire, and what they mean to the caller.
+//! The codes with which connections and streams end, and what they and QUIC's own errors mean to
+//! the caller.
 //!
-//! Owns the application error codes and the reading of QUIC's own errors. Does not close anything itself.
-//! Invariant: text from a peer that has not proved who it is reaches a log only shortened and escaped.
+//! Invariant: text from an unauthenticated peer is shortened and escaped before it is logged.
 
 use std::net::SocketAddr;
 

@@ -1,7 +1,7 @@
-//! What an operator may change about the transport, and the limits it enforces.
+//! The settings and limits of the transport: the `[transport]` table and its defaults.
 //!
-//! Owns the keys of the `[transport]` table and their defaults. Does not hold what must be equal on all nodes; that
-//! is in [`Identity::settings`](super::Identity). Invariant: every limit here is enforced somewhere in this module.
+//! Settings that must be equal on all nodes are in [`Identity::settings`](super::Identity).
+//! Invariant: this module enforces every limit here.
 
 use std::time::Duration;
 

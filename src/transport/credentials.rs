@@ -1,7 +1,7 @@
 //! What proves that a node belongs to the cluster: a shared secret, or certificate files.
 //!
-//! Owns the text form of a secret and its least length. Does not make certificates; `tls` does.
-//! Invariant: a secret is never shown by `Debug`, in an error or in a log line.
+//! Defines a secret's text form and minimum length. `tls` makes the certificates. Invariant: a
+//! secret never appears in `Debug`, an error or a log line.
 
 use std::fmt;
 use std::path::{Path, PathBuf};

@@ -1,11 +1,11 @@
-//! Single messages that may be lost: QUIC datagrams, on links that are up and on no others.
+//! Single messages that may be lost: QUIC datagrams, sent only on links that are up.
 //!
 //! ```text
 //! body | class u8          at most DATAGRAM_MAX + 1 bytes, which fit one packet of 1,200 bytes, the least that QUIC demands of a path
 //! ```
 //!
-//! Owns their bytes, the bounded inbox of those that come in, and the counts of all that is dropped here. Does not dial, repeat or
-//! order anything. Invariant: neither sending nor receiving ever waits for the other end.
+//! Has a bounded inbox, and counts every drop. Does not dial, resend or reorder. Invariant: neither
+//! sending nor receiving waits for the other end.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

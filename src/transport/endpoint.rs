@@ -1,7 +1,7 @@
-//! Turns the socket, the keys and the configuration into one QUIC endpoint that dials and is dialled.
+//! Builds one QUIC endpoint, for both directions, from the socket, the keys and the configuration.
 //!
-//! Owns every knob of `quinn` and the socket's options. Does not open connections. Invariant: no 0-RTT, no migration, no
-//! datagrams, no one-way streams, and each table that a stranger can fill has a bound.
+//! Sets all options of `quinn` and of the socket. Invariant: no 0-RTT, no migration, no one-way
+//! streams, and every table that an unauthenticated peer can fill is bounded.
 
 use std::fmt;
 use std::net::{SocketAddr, UdpSocket};

@@ -1,7 +1,7 @@
-//! What can go wrong between nodes, by what the caller can do about it.
+//! The errors between nodes, by what the caller can do about them.
 //!
-//! Owns this room's one error. Does not log. Invariant: [`Error::effect_is_none`] is true only where it is certain
-//! that the peer has not seen, and will not see, what was to be sent.
+//! Invariant: [`Error::effect_is_none`] is true only if the peer has certainly not seen the data,
+//! and never will.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,8 +1,7 @@
-//! What becomes of one datagram of a simulated network.
+//! Decides what happens to one datagram in a simulated network.
 //!
-//! Owns the faults that a link may have and the draws that decide between them. Does not own sockets, cuts or time.
-//! Invariant: every datagram takes the same number of draws, whatever the link and its outcome, so that no fault shifts
-//! the fate of another datagram.
+//! Defines a link's faults and the random draws for them. Invariant: every datagram uses the same
+//! number of draws, so one fault does not change what happens to another datagram.
 
 use std::num::NonZeroU32;
 use std::time::Duration;

@@ -6,8 +6,8 @@
 //! +----------------------+-----------------+
 //! ```
 //!
-//! Owns the two ends of a stream. Does not know what is in a frame. Invariant: a frame is judged by its length before
-//! anything is allocated for it, and a stream that lost a part of a frame carries no more frames.
+//! Invariants: a frame's length is checked before memory is allocated for it; a stream that has
+//! lost part of a frame carries no more frames.
 
 use std::net::SocketAddr;
 use std::time::Duration;

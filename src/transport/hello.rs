@@ -1,12 +1,13 @@
-//! The first words on a connection: who speaks, for which cluster, with which settings; and the answer.
+//! The hello, a connection's first message, and its answer. It names the node, its cluster and its
+//! settings.
 //!
 //! ```text
 //! hello:   oldest version u16 | newest version u16 | Hello, encoded          answer: Welcome, encoded; from version 4 on Terms
 //! ```
 //!
-//! Owns their bytes and the judgement of them. Does not send them. A hello that is refused has no answer: the
-//! connection is closed with the reason. The dialling node judges the terms, because the hello must stay
-//! as release 0.2.0 reads it. Invariant: both sides come to the same verdict, because one side gives it.
+//! Encodes and checks them. A refused hello has no answer: the connection is closed with the
+//! reason. The dialling node checks the terms, because the hello must stay readable for release
+//! 0.2.0. Invariant: both sides agree on the verdict, because only one side gives it.
 
 use std::net::SocketAddr;
 

@@ -1,13 +1,14 @@
-//! The connections that this node has dialled: one per peer, made when first needed, used by everybody.
+//! This node's outgoing connections: one per peer, dialled when first needed, and shared by all
+//! callers.
 //!
 //! ```text
 //! (nothing) ──open──► Dialling ──hello answered──► Up ──connection ends, next open──► Dialling …
 //!                        └──failed──► (nothing)
 //! ```
 //!
-//! Owns dialling and the hello's asking side. Does not touch what peers dialled. Invariants: for each node that is asked for at
-//! an address at most one dial is under way; all who wait for it get its outcome, and none of them can cancel it; a dial for
-//! one node, which may be gone, never keeps another at the same address from being reached.
+//! Dials and sends the hello. Invariants: there is at most one dial at a time for each node and
+//! address; all waiting callers get its outcome, and none can cancel it; a dial to a node that is
+//! gone never blocks another node at the same address.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,9 +1,10 @@
-//! A network in memory, below the real QUIC: datagrams between simulated sockets, with every fault a real one has.
+//! A simulated network below the real QUIC: datagrams between sockets in memory, with the faults of
+//! a real network.
 //!
-//! Owns the simulated sockets and who is cut off from whom; what a link does to a datagram is `fate`'s. Does not know what is
-//! in a datagram. Invariant: what happens to
-//! the n-th datagram depends on the seed, the faults set and the sends before it, and on nothing else. Time is tokio's,
-//! paused or not, or that of whoever steps the network, which then can join nodes of several runtimes.
+//! Has the sockets and the partitions; `fate` has the faults of a link. Time comes from tokio,
+//! paused or not, or from a caller that steps the network, which can then join nodes of several
+//! runtimes. Invariant: what happens to a datagram depends only on the seed, the configured faults
+//! and the earlier sends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

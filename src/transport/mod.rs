@@ -1,8 +1,10 @@
-//! Bytes between nodes: one UDP socket, encrypted, both sides proven members, in framed streams, calls and datagrams.
+//! Encrypted, mutually authenticated links between nodes on one UDP socket: framed streams, calls
+//! and datagrams.
 //!
-//! Owns the engines `quinn`, `rustls`, `rcgen` and `ring`, the hello, the frames and the limits on what a peer or a stranger
-//! may cost. Does not know what the bytes mean, and retries nothing on its own. Invariants: a node sends only on the
-//! connection it has dialled and reads whatever comes; a link is up only when its hello was answered.
+//! Owns `quinn`, `rustls`, `rcgen` and `ring`, the hello, the frames, and the limits on what a peer
+//! may cost. Does not know what the bytes mean, and retries nothing. Invariants: a node sends only
+//! on connections that it has dialled, and reads from all; a link is up only after its hello was
+//! answered.
 //!
 //! ```text
 //!            Transport::open / call                              Incoming::accept

@@ -1,7 +1,7 @@
-//! Warnings about peers that do not belong here, each said once in a while.
+//! Rate-limited warnings about peers that do not belong to the cluster.
 //!
-//! Owns the memory of what was said to whom. Invariant: however many strangers knock, this holds at most
-//! [`REMEMBERED_MAX`] entries and writes at most that many lines in [`PAUSE`].
+//! Invariant: however many peers connect, this holds at most [`REMEMBERED_MAX`] entries and logs at
+//! most that many lines in [`PAUSE`].
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,6 +1,6 @@
 //! TLS over TCP to a server outside the cluster.
 //!
-//! Owns whom such a connection trusts. Does not know what it carries. Invariant: the server's certificate is always checked.
+//! Chooses the trusted roots. Invariant: the server's certificate is always checked.
 
 use std::io;
 use std::path::Path;

@@ -1,13 +1,13 @@
-//! Keeps datagrams from taking a link for themselves. Pure: it sends nothing.
+//! Keeps datagrams from starving the streams of a link. Pure.
 //!
 //! ```text
 //! free ──buffer never empty for BUSY_MAX──► draining ──buffer empty──► resting for REST ──► free
 //! ```
 //!
-//! Owns the decision whether one more datagram may be sent. Does not know sizes or windows. Why: the QUIC engine fills each
-//! packet with the datagrams that wait before it takes bytes of streams, so that whoever sends datagrams faster than a link
-//! carries them would stop votes and the log on it. Invariant: streams have the link whenever the buffer is empty, which it
-//! is before any datagram is taken after BUSY_MAX.
+//! Decides whether one more datagram may be sent. The QUIC engine fills each packet with queued
+//! datagrams before stream data, so datagrams sent faster than a link carries them would block
+//! votes and the log. Invariant: streams get the link whenever the datagram buffer is empty, and
+//! after BUSY_MAX no datagram is accepted until it is.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
-//! Who is at each end of a link, and what a stream between them is for.
+//! The plain values that identify the ends of a link and the purpose of a stream.
 //!
-//! Owns the plain values that name nodes, classes and purposes. Does not open anything.
-//! Invariant: a [`Class`] keeps its number on the wire for ever.
+//! Invariant: a [`Class`] never changes its number on the wire.
 
 use std::fmt;
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
-//! The cryptography for libraries that ask `rustls` for the provider of the whole process.
+//! Installs the process-wide `rustls` crypto provider, for libraries that need one.
 //!
-//! Owns that one choice. The links between nodes name their provider themselves. Invariant: a provider that the program has
-//! installed stays.
+//! The links between nodes name their provider themselves. Invariant: a provider that the program
+//! has installed is kept.
 
 /// Sees to it that the process has a default provider. Without one, `rustls` panics in a program that has two compiled in.
 pub(crate) fn install() {

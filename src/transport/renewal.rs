@@ -1,7 +1,7 @@
-//! Certificates from files: read again when the files change, and watched for their end.
+//! Reloads certificate files when they change, and watches for their expiry.
 //!
-//! Owns what new connections begin with. Does not touch the connections that are up. Invariant: files that cannot be used
-//! change nothing: the last good certificate stays until there is a better one.
+//! Affects only new connections. Invariant: unusable files change nothing, and the last good
+//! certificate stays in use.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;

@@ -1,6 +1,7 @@
-//! A second port on which this node is dialled: that of a seed whose process has ended.
+//! A second listening port: that of a seed whose process has ended.
 //!
-//! Owns that endpoint. Nothing is dialled from it, and the hello names the node's own address. Invariant: it closes with the transport.
+//! Nothing is dialled from it, and the hello names the node's own address. Invariant: it closes
+//! with the transport.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,11 +1,11 @@
-//! Messages that may be lost, to many peers: pushed without waiting, written when there is a link.
+//! One send queue per peer, for messages that may be lost. They are written when there is a link.
 //!
 //! ```text
 //! push ──► queue of the peer (bounded, drops when full) ──task: dial, write──► stream of frames
 //!                └── the peer cannot be reached: drops for a while, then ends and may begin anew
 //! ```
 //!
-//! Owns the queues. Does not repeat anything. Invariant: a push neither waits nor fails, whatever the peer does.
+//! Nothing is sent again. Invariant: a push neither waits nor fails, whatever the peer does.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,8 +1,8 @@
-//! The real UDP socket as QUIC uses it on Linux, with two system calls fewer for each exchange than quinn's own.
+//! The UDP socket for QUIC on Linux, with two fewer system calls per exchange than quinn's own.
 //!
-//! Owns when the socket is looked at. quinn's own listens for room to send all the time, so each packet that leaves wakes the thread
-//! up once more; and it reads until the kernel says that nothing is left. Does not make or read packets. Invariant: no datagram
-//! waits unnoticed, since each one that arrives is an event of its own.
+//! quinn's socket always polls for writability, so each sent packet wakes the thread once more. It
+//! also reads until the kernel reports no more data. Invariant: no datagram waits unnoticed,
+//! because each arrival is a separate event.
 
 use std::fmt;
 use std::io::{self, IoSliceMut};

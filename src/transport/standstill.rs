@@ -1,9 +1,11 @@
-//! Notices that this process has stood still, stopped or starved, for longer than its peers wait for a sign of life.
+//! Closes all connections after this process was stopped or starved for longer than its peers' idle
+//! timeout.
 //!
-//! Owns that judgement, and ends all connections then. Why: the peers have given them up, but here each looks alive for as long
-//! as the standstill was. QUIC takes the time until the first late acknowledgement for the round trip (RFC 9002, section
-//! 5), sends and repeats at that pace, and no connection counts as idle before three of its probe timeouts (RFC 9000,
-//! section 10.1). Invariant: a connection of before a standstill that is longer than `idle_timeout` is not used after it.
+//! The peers have dropped these connections, but here each would look alive for as long as the
+//! standstill lasted. QUIC takes the delay of the first late acknowledgement as the round trip (RFC
+//! 9002, section 5), and sends and resends at that pace. No connection counts as idle before three
+//! probe timeouts (RFC 9000, section 10.1). Invariant: no connection survives a standstill longer
+//! than `idle_timeout`.
 
 use std::sync::Weak;
 use std::time::Duration;

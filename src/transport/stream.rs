@@ -1,7 +1,6 @@
-//! One stream from its opening: the first frame that says what it is for, and the limits that follow from it.
+//! The first frame of a stream, which gives its purpose and thus its limits.
 //!
-//! Owns the bytes of that first frame. Does not decide who gets the stream. Invariant: every stream but the hello's begins
-//! with one.
+//! Invariant: every stream except the hello's begins with one.
 
 use std::net::SocketAddr;
 

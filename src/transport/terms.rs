@@ -1,6 +1,8 @@
-//! The terms on which a node takes links: its feature levels, and the settings that it must share with its peers.
+//! The terms on which a node accepts links: its feature levels, and the settings that must equal
+//! its peers'.
 //!
-//! Owns the comparison of two nodes' terms. `consensus` sets them. Invariant: a refusal names the values of both sides.
+//! Compares two nodes' terms; `consensus` sets them. Invariant: a refusal names the values of both
+//! sides.
 
 use serde::{Deserialize, Serialize};
 

@@ -6,8 +6,8 @@
 //! random seed of this start ──HKDF──► Ed25519 seed ──► certificate of this start
 //! ```
 //!
-//! Owns `rustls`, `rcgen` and `ring`'s key derivation. Does not open sockets. Invariant: TLS 1.3 only, both sides prove
-//! themselves, no tickets, no early data.
+//! Uses `rustls`, `rcgen` and `ring`'s key derivation. Invariant: TLS 1.3 only, with mutual
+//! authentication, no tickets and no early data.
 
 use std::path::Path;
 use std::sync::Arc;

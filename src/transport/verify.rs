@@ -1,7 +1,7 @@
-//! Judges the certificate that a peer shows, as dialler and as dialled, and says in plain words what is wrong with it.
+//! Verifies a peer's certificate, as client and as server, and explains a failure in plain words.
 //!
-//! Owns the wrapping of rustls's own judgement. Does not add leniency: every certificate it accepts, rustls has accepted.
-//! Invariant: a peer's certificate is valid for the cluster's name on both sides of a connection.
+//! Wraps rustls's verifier, and accepts nothing that rustls refuses. Invariant: on both sides of a
+//! connection, the peer's certificate is valid for the cluster's name.
 
 use std::fmt;
 use std::sync::Arc;

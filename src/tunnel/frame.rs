@@ -1,6 +1,6 @@
-//! What the two ends of a link tell each other about their streams.
+//! The frames that the two ends of a link exchange about their streams.
 //!
-//! Owns the bytes. Invariant: variants keep their order, because nodes of different releases share links.
+//! Invariant: variants keep their order, because nodes of different releases share links.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,8 @@
-//! The streams between two nodes that one of them has opened, on one stream of the transport.
+//! The byte streams that one node has opened to another, multiplexed on one transport stream.
 //!
-//! Owns their buffers, their credit, and whose turn it is to send. Invariants: taking in a frame never waits; a stream holds at most
-//! one window in each direction; a peer that breaks these rules loses the link.
+//! Has their buffers, their credit, and the order of sending. Invariants: receiving a frame never
+//! waits; a stream buffers at most one window in each direction; a peer that breaks these rules
+//! loses the link.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;

@@ -1,8 +1,9 @@
-//! Byte streams between nodes, as many as there are players: ordered, reliable, with back pressure.
+//! Ordered, reliable byte streams between nodes, with back pressure. There can be one for each
+//! player.
 //!
-//! Owns the services that listen on this node, and the links to other nodes. Does not know what the bytes mean, nor who is a member.
-//! Invariant: all streams from one node to another share one stream of the transport, whose priority is below that of votes and the
-//! log; a reader that stalls holds up only its own stream.
+//! Owns this node's listening services and its links to other nodes. Invariants: all streams from
+//! one node to another share one transport stream, with a lower priority than votes and the log; a
+//! stalled reader blocks only its own stream.
 //!
 //! ```text
 //! ByteStream ─► link (buffers, credit, turns) ─► frame ─► transport ─► link ─► ByteStream ◄─ Listener::accept

@@ -1,6 +1,6 @@
-//! One byte stream as a program holds it.
+//! One byte stream, with Tokio's read and write traits.
 //!
-//! Owns its face to Tokio; `link.rs` has its buffers. Invariant: a stream that broke gives an error, never a clean end.
+//! `link.rs` has its buffers. Invariant: a broken stream gives an error, never a clean end.
 
 use std::io;
 use std::pin::Pin;

@@ -1,7 +1,7 @@
-//! What a node asks about state that is bound to a session or to one of its clients.
+//! Commands on state that is bound to a session or to one of its clients.
 //!
-//! Owns the commands that no client can send: they have no row in the table, the node submits them by itself. What they
-//! do stands in `keyspace/bound/mod.rs`; how an operation is bound, in `entry.rs`.
+//! Only the node submits them, so they have no row in the command table. Their effect is in
+//! `keyspace/bound`. `entry.rs` defines how an operation is bound.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

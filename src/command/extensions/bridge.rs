@@ -1,7 +1,8 @@
-//! What a bridge to a Redis writes into the log beside Redis' own commands.
+//! The log entries of a bridge to a Redis, other than Redis' own commands.
 //!
-//! Owns the mark that says who takes writes and how far the copy is. No client can send it. What it does stands in
-//! `keyspace/bridge.rs`. Invariant: each step names the step before it, so that none is applied twice.
+//! Defines the mark, which says which side takes writes and how far the copy has come. Clients
+//! cannot send it. Its effect is in `keyspace/bridge.rs`. Invariant: each step names the previous
+//! step, so no step is applied twice.
 
 use serde::{Deserialize, Serialize};
 

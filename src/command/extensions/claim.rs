@@ -1,7 +1,7 @@
-//! Claims: one owner for a name, and the state that it saves for its successor.
+//! Claim commands: one owner for a name, and the state that the owner saves for its successor.
 //!
-//! Owns their data. They have no words in the Redis protocol, because their owner is a process and not a connection. Invariant: they
-//! enter the log only at level 3 or above.
+//! The Redis protocol does not expose them, because their owner is a process and not a connection.
+//! Invariant: they enter the log only at level 3 or above.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Commands and entries that change the cluster itself: its shared settings and its feature level.
 //!
-//! Owns their words and their data. What they do stands in `keyspace/cluster.rs`. Invariant: none of them is logged below
+//! Their effect is in `keyspace/cluster.rs`. Invariant: none of them is logged below
 //! [`Level::V0_3`], except the agreement that raises the level.
 
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! The settings that all nodes of a cluster share, as plain data.
 //!
-//! Owns their names, their text, and the relations between them. `keyspace/cluster.rs` keeps the values in effect. Invariant: a
-//! setting keeps its number for ever, because the number stands in logs and snapshots.
+//! Defines their names, their text form and the relations between them. `keyspace/cluster.rs` keeps
+//! the values in effect. Invariant: a setting never changes its number, because logs and snapshots
+//! store the number.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,8 @@
-//! A pattern taken apart, for matches that would take too long otherwise.
+//! A compiled glob pattern, for matches that would otherwise take too long.
 //!
-//! Owns the search by places: 64 places of the text at which a piece of the pattern may begin are held against one byte of
-//! the pattern in one step. Does not own what the signs of a pattern mean. Invariant: memory is bounded by the pattern and a
-//! constant, whatever the text.
+//! The search is bit-parallel: one step compares one byte of the pattern with 64 positions of the
+//! text. `mod.rs` defines the syntax. Invariant: memory use depends on the pattern only, never on
+//! the text.
 
 use std::ops::Range;
 

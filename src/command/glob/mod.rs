@@ -1,8 +1,8 @@
 //! Glob patterns as Redis matches them: `KEYS`, `SCAN … MATCH`, `PSUBSCRIBE`, `CONFIG GET`.
 //!
-//! Owns what `*`, `?`, `[…]` and `\` mean. Works on bytes and knows no text encoding or case. Invariant: what a match costs
-//! does not depend on luck: a few steps for each byte of the text, and for a pattern made to be slow one for each 64 pairs
-//! of a byte of the pattern and one of the text (Redis' own takes as many as there are pairs).
+//! Defines `*`, `?`, `[…]` and `\`. Works on bytes, without text encoding or case. Invariant: the
+//! cost of a match is bounded. It is a few steps per byte of text, and at worst pattern length ×
+//! text length / 64 steps (Redis takes pattern length × text length).
 
 mod compiled;
 #[cfg(test)]

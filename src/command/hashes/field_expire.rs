@@ -1,7 +1,7 @@
-//! Commands on fields that expire, as data: their grammar, their rows in the table, their parsers.
+//! Grammar, table rows and parsers of HEXPIRE, HTTL, HSETEX and related commands.
 //!
-//! Owns what HEXPIRE, HTTL, HSETEX and their kin are. What they do stands in `keyspace/hashes/field_expire.rs`. Invariant: a parsed command
-//! names at least one field. Source: Redis 8.0.
+//! Their effect is in `keyspace/hashes/field_expire.rs`. Invariant: a parsed command names at least
+//! one field. Source: Redis 8.0.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
-//! Hash commands as data: their grammar, their row in the table, their parser.
+//! Grammar, table rows and parsers of the hash commands.
 //!
-//! Owns what HSET and its kin are. What they do stands in `keyspace/hashes/hash.rs`. Invariant: a parsed command has at least
-//! one field or pair where Redis demands one.
+//! Their effect is in `keyspace/hashes/hash.rs`. Invariant: a parsed command has at least one field
+//! or pair where Redis requires one.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
-//! Commands on whole databases as data: their grammar, their row in the table, their parser.
+//! Grammar, table rows and parsers of the commands on whole databases: KEYS, SCAN, FLUSHDB, SWAPDB.
 //!
-//! Owns what KEYS, SCAN, FLUSHDB and SWAPDB are. What they do stands in `keyspace/keys/database.rs`. Invariant: a database
-//! number in a parsed command exists.
+//! Their effect is in `keyspace/keys/database.rs`. Invariant: a database number in a parsed command
+//! is valid.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

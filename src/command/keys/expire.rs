@@ -1,7 +1,7 @@
-//! Deadline commands as data: their grammar, their row in the table, their parser.
+//! Grammar, table rows and parsers of EXPIRE, TTL and PERSIST.
 //!
-//! Owns what EXPIRE, TTL and PERSIST are, and what an expiry is. What they do stands in `keyspace/expiry/expire.rs`.
-//! Invariant: an [`Expiry`] that was parsed, added to any clock before the year 2039, fits 63 bits.
+//! Their effect is in `keyspace/expiry/expire.rs`. Invariant: a parsed [`Expiry`] plus any time
+//! before the year 2039 fits 63 bits.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! Commands that look behind a key as data: their grammar, their row in the table, their parser.
+//! Grammar, table rows and parsers of OBJECT and MEMORY USAGE.
 //!
-//! Owns what OBJECT and MEMORY USAGE are. What they tell stands in `keyspace/keys/inspect.rs`. Invariant: they never write.
+//! Their replies are made in `keyspace/keys/inspect.rs`. Invariant: they never write.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,8 @@
-//! Key commands as data: their grammar, their row in the table, their parser.
+//! Grammar, table rows and parsers of the commands on a key of any type, such as DEL, RENAME, COPY
+//! and DUMP.
 //!
-//! Owns what DEL, RENAME, COPY, DUMP and their kin are: what concerns a key whatever it holds. What they do stands in
-//! `keyspace/keys/key.rs`. Invariant: a database number in a parsed command exists.
+//! Their effect is in `keyspace/keys/key.rs`. Invariant: a database number in a parsed command is
+//! valid.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,7 @@
-//! SORT as data: its grammar, its rows in the table, its parser.
+//! Grammar, table rows and parser of SORT and SORT_RO.
 //!
-//! Owns what SORT and SORT_RO are. What they do stands in `keyspace/keys/sort.rs`. Invariant: SORT_RO never becomes a command that writes.
+//! Their effect is in `keyspace/keys/sort.rs`. Invariant: SORT_RO never parses to a command that
+//! writes.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,8 @@
-//! List commands as data: their grammar, their row in the table.
+//! Grammar and table rows of the list commands.
 //!
-//! Owns what commands on lists are; how their words are read stands in `parse.rs`, those that may wait in
-//! `blocking.rs`. What they do stands in `keyspace/lists/list.rs`. Invariant: a parsed command has at least one value or key
-//! where Redis demands one.
+//! The parsers are in `parse.rs`, the blocking commands in `command/blocking.rs`, and the effects
+//! in `keyspace/lists/list.rs`. Invariant: a parsed command has at least one value or key where
+//! Redis requires one.
 
 use std::time::Duration;
 

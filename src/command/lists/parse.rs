@@ -1,7 +1,7 @@
-//! How the words of a list command are read.
+//! Parsers of the list commands.
 //!
-//! Owns the parsers behind the rows of `list.rs`, and what those of `blocking.rs` share with them. Invariant: an error
-//! is the one that Redis finds first.
+//! `command/blocking.rs` shares some of them. Invariant: of several errors in a request, the one
+//! that Redis finds first is reported.
 
 use bytes::Bytes;
 

@@ -1,7 +1,7 @@
-//! Set commands as data: their grammar, their row in the table, their parser.
+//! Grammar, table rows and parsers of SMOVE and the commands on one set.
 //!
-//! Owns what commands on one set are, and SMOVE; those over several sets stand in `set_algebra.rs`. What they do stands
-//! in `keyspace/sets/set.rs`. Invariant: a parsed command has at least one member where Redis demands one.
+//! Their effect is in `keyspace/sets/set.rs`. Invariant: a parsed command has at least one member
+//! where Redis requires one.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

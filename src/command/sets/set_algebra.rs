@@ -1,7 +1,7 @@
-//! Commands over several sets as data: intersection, union, difference.
+//! Grammar and parsers of the intersection, union and difference of sets.
 //!
-//! Owns what they are. What they do stands in `keyspace/sets/set_algebra.rs`. Invariant: a parsed command names at least one
-//! set to read.
+//! Their effect is in `keyspace/sets/set_algebra.rs`. Invariant: a parsed command names at least
+//! one set to read.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
-//! How the words of a command on sorted sets are read.
+//! Parsers of the sorted set commands.
 //!
-//! Owns the parsers behind the rows of `sorted_set.rs`. Invariant: an error is the one that Redis finds first.
+//! Invariant: of several errors in a request, the one that Redis finds first is reported.
 
 use std::ops::Bound;
 

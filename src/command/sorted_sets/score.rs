@@ -1,7 +1,7 @@
-//! Scores of sorted sets, read from text.
+//! Parses the scores of sorted sets.
 //!
-//! Owns which text is a score. How one is printed stands in `codec/double.rs`; decimal sums (`INCRBYFLOAT`) in `syntax/number.rs`.
-//! Invariant: what is read is never NaN.
+//! `codec/double.rs` prints them. Decimal sums (`INCRBYFLOAT`) are in `syntax/number.rs`.
+//! Invariant: a parsed score is never NaN.
 
 /// A score that has gone through all checks, so that it equals itself.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -1,7 +1,7 @@
-//! Commands over several sorted sets as data: intersection, union, difference.
+//! Grammar and parsers of the intersection, union and difference of sorted sets.
 //!
-//! Owns what they are and how their words are read. What they do stands in `keyspace/sorted_sets/sorted_algebra.rs`. Invariant: a parsed
-//! command names at least one set to read, and has no weights or one for each.
+//! Their effect is in `keyspace/sorted_sets/sorted_algebra.rs`. Invariant: a parsed command names
+//! at least one set to read, and has either no weights or one weight per set.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,8 +1,7 @@
-//! Commands on sorted sets as data: their grammar, their row in the table.
+//! Grammar and table rows of the sorted set commands.
 //!
-//! Owns what ZADD and its kin are; how their words are read stands in `parse.rs`, those over several sets in
-//! `sorted_algebra.rs`, and those that may wait in `blocking.rs`. What they do stands in `keyspace/sorted_sets/sorted_set.rs`. Invariant:
-//! no score that a client sent is NaN.
+//! The parsers are in `parse.rs`, the blocking commands in `command/blocking.rs`, and the effects
+//! in `keyspace/sorted_sets/sorted_set.rs`. Invariant: a score from a client is never NaN.
 
 use std::ops::Bound;
 

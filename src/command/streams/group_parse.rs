@@ -1,7 +1,7 @@
-//! How the words of a command on consumer groups are read.
+//! Parsers of the consumer group commands.
 //!
-//! Owns the parsers behind the rows of `stream_group.rs`. Invariant: an error is the one that Redis finds first, unless Redis looks for
-//! the key before it reads all words.
+//! Invariant: of several errors in a request, the one that Redis finds first is reported, unless
+//! Redis looks up the key before it has read all arguments.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
-//! How the words of a command on streams are read.
+//! Parsers of the stream commands, and the part that XREADGROUP shares with XREAD.
 //!
-//! Owns the parsers behind the rows of `stream.rs`, and what XREADGROUP has in common with XREAD. Invariant: an error is the one
-//! that Redis finds first.
+//! Invariant: of several errors in a request, the one that Redis finds first is reported.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
-//! Commands on streams as data: their grammar, their row in the table.
+//! Grammar and table rows of the stream commands.
 //!
-//! Owns what XADD and its kin are; how their words are read stands in `parse.rs`, what concerns consumer groups in
-//! `stream_group.rs`, and IDs in `stream_id.rs`. What they do stands in `keyspace/streams/stream.rs`. Invariant: an entry that is to be added
-//! has at least one field.
+//! The parsers are in `parse.rs`, and the effects in `keyspace/streams/stream.rs`. Invariant: a new
+//! entry has at least one field.
 
 use std::time::Duration;
 

@@ -1,8 +1,7 @@
-//! Commands on the consumer groups of a stream as data: their grammar, their row in the table.
+//! Grammar and table rows of XREADGROUP, XACK, XPENDING, XCLAIM, XAUTOCLAIM, XGROUP and XINFO.
 //!
-//! Owns what XREADGROUP, XACK, XPENDING, XCLAIM, XAUTOCLAIM, XGROUP and XINFO are; how their words are read stands in
-//! `group_parse.rs`. What they do stands in
-//! `keyspace/streams/stream_group.rs` and `keyspace/streams/info.rs`; an XREADGROUP that waits is a blocking command, see `blocking.rs`.
+//! The parsers are in `group_parse.rs`, and the effects in `keyspace/streams`. An XREADGROUP that
+//! waits is a blocking command; see `command/blocking.rs`.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! The IDs of a stream's entries: a time in milliseconds and a number that tells apart what came within one.
+//! Stream entry IDs: a time in milliseconds, and a sequence number within that millisecond.
 //!
-//! Owns their order and their text. Invariant: the texts that are read are those that Redis reads.
+//! Defines their order and their text form. Invariant: the parser accepts the same texts as Redis.
 
 use std::fmt;
 

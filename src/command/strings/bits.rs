@@ -1,7 +1,7 @@
-//! Commands on the bits of strings as data: their grammar, their rows in the table, their parsers.
+//! Grammar, table rows and parsers of SETBIT, BITCOUNT, BITFIELD and related commands.
 //!
-//! Owns what SETBIT, BITCOUNT, BITFIELD and their kin are. What they do stands in `keyspace/strings/bits.rs`. Invariant: every bit that a
-//! parsed command names lies within the first 512 MiB of a string.
+//! Their effect is in `keyspace/strings/bits.rs`. Invariant: every bit that a parsed command names
+//! is within the first 512 MiB of a string.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,6 +1,6 @@
-//! Counter commands as data: their grammar, their row in the table, their parser.
+//! Grammar, table rows and parsers of INCR and related commands.
 //!
-//! Owns what INCR and its kin are. What they do stands in `keyspace/strings/counter.rs`.
+//! Their effect is in `keyspace/strings/counter.rs`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

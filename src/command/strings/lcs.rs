@@ -1,6 +1,6 @@
-//! LCS as data: its grammar, its row in the table, its parser.
+//! Grammar, table row and parser of LCS.
 //!
-//! Owns what LCS is. What it does stands in `keyspace/strings/lcs.rs`.
+//! The comparison is in `keyspace/strings/lcs.rs`.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
-//! String commands as data: their grammar, their row in the table, their parser.
+//! Grammar, table rows and parsers of SET, GET and related commands.
 //!
-//! Owns what SET, GET and their kin are. What they do stands in `keyspace/strings/string.rs`. Invariant: options that exclude
-//! each other never stand in one command.
+//! Their effect is in `keyspace/strings/string.rs`. Invariant: a command never has options that
+//! exclude each other.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

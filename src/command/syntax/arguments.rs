@@ -1,7 +1,7 @@
-//! Walks the arguments of one request.
+//! A cursor over the arguments of one request.
 //!
-//! Owns how an argument is read as a number, a flag or a keyword, with the error that Redis gives when it is none.
-//! Invariant: reading past the end is an error, never a panic.
+//! Reads an argument as a number, a flag or a keyword, or fails with Redis' error. Invariant:
+//! reading past the end is an error, never a panic.
 
 use bytes::Bytes;
 

@@ -1,8 +1,8 @@
 //! Decimal fractions as Redis reads, adds and prints them: `INCRBYFLOAT`, `HINCRBYFLOAT`.
 //!
-//! Owns the text form of a float. Redis computes in the C compiler's `long double`, whose width differs between
-//! machines; here a number of up to 28 digits is exact decimal and a wider one an IEEE double. Invariant: the same texts give
-//! the same text on every machine.
+//! Redis computes with C's `long double`, whose width differs between machines. Here a number of up
+//! to 28 digits is an exact decimal, and a wider one is an IEEE double. Invariant: the same inputs
+//! give the same text on every machine.
 
 use bytes::Bytes;
 use rust_decimal::Decimal;

@@ -1,7 +1,7 @@
 //! The counts of commands that draw at random: `SPOP`, `SRANDMEMBER`, `HRANDFIELD`.
 //!
-//! Owns how many draws a client may ask for. Invariant: a parsed count asks for at most [`REPEATS_MAX`] draws that may
-//! repeat; draws that do not repeat are bounded by the collection itself.
+//! Invariant: a parsed count asks for at most [`REPEATS_MAX`] draws with repetition. The size of
+//! the collection bounds draws without repetition.
 
 use super::arguments::{Arguments, parse_integer};
 use crate::command::reply::Error;

@@ -1,7 +1,6 @@
-//! The arguments that `SCAN`, `SSCAN` and `HSCAN` share: where to go on, what to show, how much at once.
+//! The arguments that `SCAN`, `SSCAN` and `HSCAN` share: cursor, filter and count.
 //!
-//! Owns their grammar. What a cursor means is up to the collection that is walked. Invariant: a parsed page has a count
-//! of at least one.
+//! The scanned collection defines what a cursor means. Invariant: a parsed count is at least one.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

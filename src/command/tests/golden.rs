@@ -1,7 +1,8 @@
 //! Golden bytes: how each command, entry and reply is encoded, kept in `golden.txt`.
 //!
-//! Owns the comparison. Lines below `# Level N` came with that feature level. A line never changes; add new ones under a new level, and
-//! write their bytes with `QUORATE_GOLDEN=write cargo test golden`. Invariant: every variant of every command has a line.
+//! The lines below `# Level N` came with that feature level. A line never changes. Add new lines
+//! under a new level, and write their bytes with `QUORATE_GOLDEN=write cargo test golden`.
+//! Invariant: every variant of every command has a line.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;

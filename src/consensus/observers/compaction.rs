@@ -1,8 +1,8 @@
-//! Keeps the log small.
+//! Log compaction: decides on every node when to take a snapshot and how much of the log to purge.
 //!
-//! Owns when a snapshot is taken and how much of the log goes after it, on every node. Invariant: what a follower or a voter that lags
-//! needs behind the snapshot that it is being fed stays, unless the log grows to twice its limit. What a snapshot has goes at the next look, so that
-//! the log is bounded however fast it grows.
+//! Invariant: entries that a lagging follower or voter needs after the snapshot it is receiving are
+//! kept, unless the log grows to twice its limit. Other entries covered by a snapshot are purged at
+//! the next check, so the log is bounded however fast it grows.
 
 use super::shared::Observers;
 

@@ -1,7 +1,7 @@
-//! When this node last heard of a leader.
+//! When this node last heard from a leader.
 //!
-//! Owns two marks: a leader spoke to this node itself, and a leader had a quorum. Decides nothing. Invariant: the second mark
-//! never moves back.
+//! Keeps two times: when a leader last contacted this node directly, and when a leader last had a
+//! quorum. Invariant: the second time never moves back.
 
 use std::time::Duration;
 

@@ -1,12 +1,14 @@
-//! The follower's side: a node that does not vote gets the committed entries from one source at a time.
+//! The receiving side of following: an observer gets committed entries from one source at a time.
 //!
-//! Owns which source that is and when to seek another, and the beginning of a snapshot that a source did not end. Invariants: never two sources at once; what a source sends reaches the engine only if a source that keeps the
-//! rules could have sent it, since the engine stops at anything else.
+//! Chooses the source, decides when to switch, and keeps a partly received snapshot. Invariants:
+//! there are never two sources at once; the engine gets only what a correct source could have sent,
+//! because it stops on anything else.
 //!
-//! Why this is sound: each entry that comes is committed, under the vote of an elected leader that has it in its log. To the
-//! engine the source looks like that leader, slow but truthful. Nothing is acknowledged to a leader, so nothing is
-//! counted for a majority; a later leader that takes this node in finds a log that agrees with its own. A node outside the
-//! membership never stands for election, however long it hears nothing.
+//! Why this is sound: each received entry is committed, under the vote of an elected leader whose
+//! log contains it. To the engine, the source looks like that leader, slow but truthful. An
+//! observer acknowledges nothing to a leader, so it never counts towards a majority. A later leader
+//! that adds this node finds a log that agrees with its own. A node outside the membership never
+//! starts an election, however long it hears nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! The nodes that this one feeds, and what is kept ready for them.
+//! The followers that this node feeds, and the data kept ready for them.
 //!
-//! Owns their places, the last frames, and the snapshot that a broken stream can be taken up with. Sends nothing; `relay.rs` does.
-//! Invariant: a node has one place, however often it comes.
+//! Holds their slots, the latest frames, and the snapshot from which a broken stream can resume.
+//! `relay.rs` does the sending. Invariant: a node has one slot, however often it connects.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! What a follower does with what its source sends: entries and snapshots go to the engine, once they are checked.
+//! Checks the entries and snapshots from a source, and passes them to the engine.
 //!
-//! Owns the order of the two, and the beginning of a snapshot across streams. Invariant: nothing reaches the engine that could
-//! make it stop; the engine takes a gap, an uncommitted vote or a snapshot from the future for the end of the world.
+//! Keeps them in order, and keeps a partly received snapshot across streams. Invariant: nothing
+//! reaches the engine that would stop it, such as a gap, an uncommitted vote or a snapshot from the
+//! future.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! How far this node is behind the source that it follows.
 //!
-//! Owns what the source has told and when, until it is applied here, and the delays of the last entries. Pure. Invariant: both
-//! lists are bounded, whatever the source tells.
+//! Records each index that the source announces, with its time, until it is applied here. Also
+//! keeps the delays of the latest entries. Pure. Invariant: both lists are bounded, whatever the
+//! source sends.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Nodes that follow without a vote: who feeds whom, and both ends of the stream.
+//! Observers: nodes that follow the log without a vote. Has the choice of sources and both ends of
+//! the stream.
 //!
-//! Owns the source of this node, the nodes that it feeds, and how fresh its knowledge of a leader is. Does not decide who votes.
-//! Invariant: a node follows at most one source at a time.
+//! Tracks this node's source, the nodes that it feeds, and when it last heard of a leader. Does not
+//! decide who votes. Invariant: a node follows at most one source at a time.
 
 pub(super) mod compaction;
 pub(super) mod contact;

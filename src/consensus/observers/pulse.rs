@@ -1,7 +1,8 @@
-//! Lets the engine's clock rest while a leader is heard.
+//! Pauses the engine's timer while a leader is heard, and sends the heartbeats of an idle cluster.
 //!
-//! Owns the heartbeats of a calm cluster. openraft wakes up five times in each heartbeat interval to look at its timers, which would be
-//! most of what an idle node does. Invariant: its clock runs again after one missed beat, long before a follower may stand for election.
+//! openraft checks its timers five times per heartbeat interval, which would be most of an idle
+//! node's work. Invariant: the timer resumes after one missed heartbeat, long before a follower may
+//! start an election.
 
 use std::sync::Arc;
 use std::time::Duration;

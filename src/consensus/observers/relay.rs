@@ -1,7 +1,8 @@
-//! The source's side of following: committed entries, encoded once, and snapshots in chunks, for nodes outside the Raft group.
+//! The sending side of following: committed entries, encoded once, and snapshots in chunks.
 //!
-//! Owns the frames and the streams. Does not decide who is fed; see `sources`. Invariants: only what this node has applied is relayed, under the vote of an elected leader that has all of it in
-//! its log; a follower holds no memory here but its stream's buffer.
+//! `sources.rs` decides which nodes are fed. Invariants: this node relays only what it has applied,
+//! under the vote of an elected leader whose log has all of it; a follower costs no memory here
+//! except its stream's buffer.
 //!
 //! ```text
 //!   applied ─► run: read the log, encode once ─► ring ─► Feed of each follower ─► stream

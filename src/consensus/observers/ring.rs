@@ -1,7 +1,7 @@
-//! The last frames for followers, each encoded once and sent to all of them.
+//! A ring buffer of the latest frames for followers. Each frame is encoded once and sent to all of
+//! them.
 //!
-//! Owns which frame begins where, and the bound on their bytes. Pure. Invariant: the frames kept are consecutive, and the last
-//! one ends at `head`.
+//! Bounded in bytes. Pure. Invariant: the frames are consecutive, and the last one ends at `head`.
 
 use std::collections::VecDeque;
 

@@ -1,7 +1,8 @@
-//! What the tasks of this room share: who feeds this node, whom it feeds, and when it last heard of a leader.
+//! The shared state of the observer tasks: this node's source, its followers, and its contact with
+//! a leader.
 //!
-//! Owns who leads as far as this node knows, which an observer learns from its source. Invariant: of two leaders the one of the
-//! later term counts.
+//! Also says which node leads; an observer learns that from its source. Invariant: of two leaders,
+//! the one with the later term counts.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Who feeds whom: which sources an observer asks and in what order, and which followers a source takes.
+//! Decides which sources an observer tries, in which order, and which followers a source accepts.
 //!
-//! Owns these decisions as pure functions. Opens nothing and remembers nothing. Invariants: the leader is asked last unless it
-//! votes alone, and nodes that see the same voters spread over them evenly.
+//! Pure functions. Invariants: the leader is tried last unless it is the only voter; nodes that see
+//! the same voters spread evenly over them.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

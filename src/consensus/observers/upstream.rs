@@ -1,6 +1,7 @@
-//! What this node knows of the sources that it can follow, and of the one that it does.
+//! What this node knows about its current source and other possible sources.
 //!
-//! Owns the lag behind that source. Decides nothing. Invariant: what is remembered is bounded, whatever a source tells.
+//! Includes the lag behind the current source. Invariant: this state is bounded, whatever a source
+//! sends.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! What a leader's followers have acknowledged, and what they may conclude without asking it.
+//! Tracks the followers' acknowledgements, and which entries a follower may commit without asking
+//! the leader.
 //!
-//! Owns the entries that this node lets a follower commit. That needs a follower that is a majority together with the leader; the caller
-//! checks it. Invariant: from the moment a follower may commit an entry, reads wait for that entry.
+//! That requires the follower and the leader to form a majority, which the caller checks.
+//! Invariant: once a follower may commit an entry, reads wait for that entry.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,9 @@
 //! The stream by which a leader sends entries to one follower.
 //!
-//! Owns how many AppendEntries are under way, and the way of their answers to the engine. What is sent when is up to `outbox.rs`.
-//! Invariants: at most `appends_in_flight_max` are under way, since unbounded pipelining starves batching; and what is held back
-//! leaves after [`HELD_MAX`], or as soon after that as the stream has room.
+//! Limits the AppendEntries in flight, and passes their answers to the engine. `outbox.rs` decides
+//! what is sent when. Invariants: at most `appends_in_flight_max` are in flight, because unbounded
+//! pipelining starves batching; a delayed request leaves after [`HELD_MAX`], or as soon afterwards
+//! as the stream has capacity.
 
 use std::pin::Pin;
 use std::time::Duration;

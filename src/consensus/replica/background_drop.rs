@@ -1,7 +1,7 @@
-//! Large things that nobody needs any more, until a thread of their own has freed them.
+//! Frees large values on a separate thread.
 //!
-//! Owns that thread, which lives only while there is something to free. Nobody waits for it, not even the end of the process.
-//! Invariant: what waits is bounded; whoever puts more frees it.
+//! The thread lives only while it has work, and the process does not wait for it at exit.
+//! Invariant: the queue is bounded; when it is full, the caller frees the value itself.
 
 use std::any::Any;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! How large a state a node can hold, given what its system lets it use.
+//! Calculates how large a state a node can hold within its system's memory limits.
 //!
-//! Owns that calculation. `node/system.rs` reads the limits, and the leader knows how many nodes share a machine. Invariant: the
-//! result follows from limits and never from free memory, so it changes only when a member comes or goes.
+//! `node/system.rs` reads the limits, and the leader knows how many nodes share a machine.
+//! Invariant: the result depends on limits and never on free memory, so it changes only when a
+//! member joins or leaves.
 
 use serde::{Deserialize, Serialize};
 

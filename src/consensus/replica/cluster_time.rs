@@ -1,12 +1,16 @@
-//! The time that a leader stamps entries with: one for the cluster, whoever leads; and how far Unix time is from it.
+//! The cluster's time, with which every leader stamps entries, and its offset from Unix time.
 //!
-//! Owns this node's reckoning of the cluster's time: what the last entry of a leader said, and how long ago that was by the steady
-//! clock of this machine, which counts a suspend. A new leader goes on from there, so that no wall clock moves what was set to
-//! expire after some time. The first leader after a stop of all nodes takes the time of the stop from its wall clock, since no
-//! other clock went on. Owns as well what this node's wall clock says against the replicated Unix time; `unix_time.rs` decides
-//! what comes of a difference. Invariant: but for what is heard of a later time, a reckoning goes as the steady clock goes,
-//! corrected by at most one part in [`SLEW`] of the time that passes. An entry that was under way for long, in a queue or behind
-//! a cut, does not take the time of its stamp back with it.
+//! A node estimates it as the stamp of a leader's last entry plus the time since then on the
+//! machine's monotonic clock, which counts a suspend. A new leader continues from its estimate, so
+//! no wall clock can move a relative deadline. Only after a stop of all nodes does the first leader
+//! use its wall clock, to measure the length of the stop.
+//!
+//! This file also compares the wall clock with the replicated Unix time; `requests/unix_time.rs`
+//! acts on a difference.
+//!
+//! Invariant: unless the node hears of a later time, its estimate follows the monotonic clock,
+//! corrected by at most one part in [`SLEW`] of the elapsed time. A delayed entry never moves the
+//! estimate back to its stamp.
 
 use std::time::Duration;
 

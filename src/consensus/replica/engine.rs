@@ -1,7 +1,7 @@
-//! The engine `openraft`: how it is set up and started.
+//! Configures and starts the `openraft` engine.
 //!
-//! Owns its settings, and which engine of this process runs: one takes the place of another when the cluster is formed anew.
-//! Invariant: snapshots and the purging of the log are never left to the engine; see `observers/compaction.rs`.
+//! Tracks the running engine, which is replaced when the cluster is formed anew. Invariant: the
+//! engine never takes snapshots or purges the log by itself; see `observers/compaction.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,12 +1,14 @@
-//! Leases on reads: for a while after a majority has told its votes, the leader answers reads without asking again.
+//! Read leases: for a while after a majority has confirmed its votes, the leader answers reads
+//! without asking again.
 //!
-//! Owns how long that is. `requests::read_index` asks the voters, and `requests::lease` uses the lease.
-//! Invariant: while a lease holds, no other node can lead.
+//! Computes the length of a lease. `requests::read_index` asks the voters, and `requests::lease`
+//! uses the lease. Invariant: while a lease holds, no other node can lead.
 //!
-//! Why that is so: a voter votes for nobody else for `election_max` after the last word of its leader. openraft sees to that, and
-//! `restart` after a restart. With its vote a voter tells how much of that time is left. The leader counts it from before it asked, and
-//! uses a fifth of it, since clocks may run at different rates. Only an election that the leader itself has called for goes by this
-//! promise; so a leader that hands over has no lease again.
+//! Why: a voter votes for no other node for `election_max` after it last heard from its leader.
+//! openraft enforces that, and `restart` does so after a restart. With its vote, a voter reports
+//! how much of that time is left. The leader counts from before it asked, and uses a fifth of the
+//! time, because clocks may run at different rates. Only an election that the leader itself
+//! requests bypasses this promise, so a leader that hands over takes no further lease.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! The way to the other members.
+//! Calls and streams to the other members.
 //!
-//! Owns the formation that all calls and streams belong to, and where nodes are reached now. Does not know what is asked.
-//! Invariant: the formation is written to the log before anything is sent in it.
+//! Holds the incarnation that they belong to, and the nodes' current addresses. Does not know the
+//! messages. Invariant: the incarnation is written to the log before anything is sent in it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

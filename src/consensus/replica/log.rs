@@ -1,8 +1,9 @@
-//! The Raft log and vote of this node, in memory for all readers, and on a disk if there is one.
+//! This node's Raft log and vote: in memory for all readers, and on disk if there is one.
 //!
-//! Owns what openraft calls log storage, over [`MemoryLog`] and [`LogWriter`]. A node that keeps nothing on disk takes a fresh
-//! id at every start, so that a lost vote can never be cast twice. Invariants: entries are readable when `append` returns, and
-//! acknowledged when they are durable; no entry is freed under the lock or by the task that runs Raft.
+//! Implements openraft's log storage over [`MemoryLog`] and [`LogWriter`]. A node without a disk
+//! takes a new id at every start, so it can never cast a forgotten vote twice. Invariants: entries
+//! are readable when `append` returns, and acknowledged when they are durable; no entry is freed
+//! under the lock or by the Raft task.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;

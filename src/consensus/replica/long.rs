@@ -1,7 +1,7 @@
-//! The entry that takes long and that is worked on, such as one that adds a million members to a set.
+//! The long entry that is being applied, such as one that adds a million members to a set.
 //!
-//! Owns what this node knows of it: its work is done on a fork of the state, and reads are answered from the state before it
-//! meanwhile. When it may be seen is told by `requests/showing.rs`. Invariant: such an entry is seen only after it was allowed.
+//! It is applied to a fork of the state, while reads use the state before it. `requests/showing.rs`
+//! decides when it becomes visible. Invariant: a long entry is visible only after that permission.
 
 use std::collections::BTreeMap;
 use std::io;

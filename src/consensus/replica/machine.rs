@@ -1,7 +1,8 @@
-//! What openraft calls the state machine: applies committed entries to [`State`], makes and installs snapshots.
+//! openraft's state machine: applies committed entries to [`State`], and builds and installs
+//! snapshots.
 //!
-//! Owns nothing but the translation. Invariants: an entry is applied once, in the order of the log, by one task; with a disk,
-//! a snapshot is durable before openraft hears of it, since the log is purged up to it then.
+//! Invariants: one task applies each entry once, in log order; with a disk, a snapshot is durable
+//! before openraft hears of it, because the log is then purged up to it.
 
 use std::io;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! One replica: the engine `openraft`, its log and snapshots, the state that it applies entries to, and the way to other members.
+//! One replica: the `openraft` engine, its log, snapshots and state, and its links to other
+//! members.
 //!
-//! Owns what every task stands on. Does not know who asks for entries, who follows, or who shall vote. Invariant: the state
-//! changes only by the entries of the log and by snapshots.
+//! The lowest layer of the consensus tasks. Does not know clients, observers or the choice of
+//! voters. Invariant: only log entries and snapshots change the state.
 
 pub(super) mod acks;
 mod append_stream;

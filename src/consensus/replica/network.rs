@@ -1,7 +1,7 @@
-//! How openraft reaches the other members: votes and heartbeats as calls, entries by one stream per follower, snapshots
-//! by a stream of their own.
+//! openraft's network: votes and heartbeats are calls, entries use one stream per follower, and
+//! each snapshot has its own stream.
 //!
-//! Owns the sending side, but for the stream of entries, which is in `append_stream.rs`.
+//! This is the sending side. The stream of entries is in `append_stream.rs`.
 
 use std::sync::Arc;
 use std::time::Duration;

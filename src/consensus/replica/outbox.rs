@@ -1,7 +1,7 @@
-//! What a leader sends to one follower at once, and what waits for company.
+//! Decides what a leader sends to a follower at once, and what it delays to send in a batch.
 //!
-//! Owns that choice. Each message wakes a process up, which costs more than the entries in it. Does not send or keep time;
-//! `append_stream.rs` does. Invariant: nothing waits here that somebody may wait for at the follower.
+//! Each message wakes a process, which costs more than the entries in it. `append_stream.rs` sends
+//! and keeps time. Invariant: nothing is delayed that a caller at the follower may be waiting for.
 //!
 //! ```text
 //! only says what is committed                        waits for the next entries, which say it too

@@ -1,7 +1,7 @@
-//! What is known of other nodes beside the log: what they tell by gossip, and how far away they are.
+//! What this node knows about others outside the log: their gossip and their round-trip times.
 //!
-//! Owns the measured round trips. Decides nothing. Invariant: a round trip changes only when it has clearly changed, so that neither
-//! votes nor election times follow the load.
+//! Invariant: a round-trip time is updated only after a clear change, so that load moves neither
+//! votes nor election timeouts.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! What openraft is told about our types.
+//! openraft's type configuration: ids, the payload of a log entry, and a member's data.
 //!
-//! Owns the type configuration: ids, the payload of a log entry, what is known of a member. Invariant: a payload is
-//! cheap to clone, because each follower's stream and the apply task read it again.
+//! Invariant: a payload is cheap to clone, because each follower's stream and the apply task read
+//! it.
 
 use std::fmt;
 use std::sync::Arc;

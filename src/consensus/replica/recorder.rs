@@ -1,6 +1,6 @@
-//! What a node tells the keeper of its journal, and what it asks of the journals of others.
+//! The trait through which a node writes its journal and reads the journals of other nodes.
 //!
-//! Owns the trait. Writes nothing; `rendezvous` does. Invariant: an entry is recorded before a caller hears of its effect.
+//! `rendezvous` implements it. Invariant: an entry is recorded before a caller hears of its effect.
 
 use std::collections::BTreeMap;
 use std::fmt;

@@ -1,7 +1,7 @@
-//! What lies in a store, for tools that look back at what a node has done.
+//! Reads a store without starting a node, for tools that inspect what a node has done.
 //!
-//! Owns reading it without starting a node. Does not judge. Invariant: snapshot and entries together give the state that a
-//! start of the node would come to once all its entries were committed.
+//! Invariant: the snapshot and the entries give the state that the node would reach once all its
+//! entries were committed.
 
 use super::raft::LogEntry;
 use super::store::Store;

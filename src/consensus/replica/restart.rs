@@ -1,7 +1,7 @@
-//! What a node does differently when its engine starts again on a log that it had before.
+//! Keeps a node out of elections for a while when its engine restarts on an existing log.
 //!
-//! Owns the time in which it takes part in no election. Does not know the disk. Invariant: it votes for nobody, itself neither, before
-//! every lease that it has promised to a leader is over.
+//! Invariant: the node votes for no candidate, including itself, until every lease that it has
+//! promised to a leader is over.
 
 use std::time::Duration;
 

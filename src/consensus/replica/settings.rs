@@ -1,7 +1,8 @@
-//! The shared settings that this node follows, and what it brings to them.
+//! The shared settings that this node follows, and those that it is configured with.
 //!
-//! Owns which values are in effect here. `keyspace/cluster.rs` has those of the log. Invariant: all nodes of a cluster have the same
-//! first settings, so they apply the entries alike that stand before the log has any.
+//! `keyspace/cluster.rs` has the settings from the log. Invariant: all nodes of a cluster have the
+//! same initial settings, so they agree on the effect of entries that precede the first logged
+//! settings.
 //!
 //! ```text
 //! in no cluster          its own configuration

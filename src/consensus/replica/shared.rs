@@ -1,8 +1,9 @@
-//! What all tasks of consensus share: the engine, the replicated state, the way to the other members.
+//! The state that all consensus tasks share: the engine, the replicated state, and the links to
+//! other members.
 //!
-//! Owns the questions about this node's place in the Raft group. Decides nothing. Each higher layer has a struct like this for its
-//! own tasks, with a field for each layer below it. Invariant: the engine is asked for anew each time, since it is another one
-//! after the cluster has been formed anew.
+//! Answers questions about this node's role in the Raft group. Each higher layer has a similar
+//! struct for its own tasks, with a field for each lower layer. Invariant: tasks fetch the engine
+//! for each use, because it is replaced when the cluster is formed anew.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

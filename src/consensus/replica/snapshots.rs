@@ -1,7 +1,7 @@
-//! The snapshots of this node on their ways: to the disk if there is one, to the engine, and to other nodes.
+//! Moves this node's snapshots to the disk, to the engine and to other nodes.
 //!
-//! Owns which snapshot the next start begins with. Does not take them; `machine.rs` does. Invariant: a snapshot takes the place of
-//! another one only if it reaches further.
+//! Decides which snapshot the next start uses. `machine.rs` takes them. Invariant: a snapshot
+//! replaces another one only if it covers more of the log.
 
 use std::sync::{Arc, OnceLock};
 

@@ -1,7 +1,8 @@
-//! The replicated state as this node has it, and how far it has come.
+//! This node's copy of the replicated state, and its position in the log.
 //!
-//! Owns the lock around the keyspace and the marks that readers and the node wait for. Does not decide what is applied.
-//! Invariant: `applied` moves after the keyspace has, so that who sees an index sees its effects.
+//! Holds the lock around the keyspace, and the indexes that readers and the node wait for.
+//! Invariant: `applied` moves after the keyspace has changed, so a task that sees an index also
+//! sees its effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};

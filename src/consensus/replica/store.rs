@@ -1,6 +1,6 @@
-//! Where a node keeps its log and its snapshots: in memory, or on a disk too.
+//! Where a node keeps its log and snapshots: in memory, or also on disk.
 //!
-//! Owns opening a disk, and with it the node's identity, which is kept with the log: who finds a wiped disk is another node.
+//! Opens the disk. The node's id is stored with the log, so a node with a wiped disk is a new node.
 //! Invariant: the log is never shorter than the stored snapshot says.
 
 use std::collections::BTreeMap;

@@ -1,6 +1,7 @@
-//! What this node was sent of the log and could not read.
+//! Records that this node received log data that it cannot decode.
 //!
-//! Owns the reason, which status shows while the node is stuck. Invariant: it is logged once, and forgotten when the node gets on.
+//! The status shows the reason while the node is stuck. Invariant: the reason is logged once, and
+//! cleared when the node makes progress.
 
 use std::fmt::Display;
 

@@ -1,7 +1,7 @@
-//! What nodes say to each other about consensus.
+//! The consensus messages between nodes: calls, answers, and the frames of forwarded batches and
+//! snapshots.
 //!
-//! Owns the calls and their answers, and the frames of forwarded batches and snapshots. Does not send them.
-//! Invariant: a variant keeps its place for ever, since the place is what stands on the wire.
+//! Invariant: a variant never changes its position, because the wire format uses the position.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -1,8 +1,7 @@
-//! What tests may watch of a node's consensus: each vote, entry and application, told as it happens.
+//! Lets tests watch a node's consensus: each vote, entry and application, as it happens.
 //!
-//! Owns the shape of what is told, in words of ours, so that nobody outside this room names the engine. Decides nothing: a
-//! witness sees and cannot change. Invariant: production has no witness, and then each place that would tell one costs one
-//! branch.
+//! Uses this crate's own types, so that no other module names the engine. A witness cannot change
+//! anything. Invariant: production has no witness, and each hook then costs one branch.
 
 use std::collections::BTreeSet;
 use std::fmt;

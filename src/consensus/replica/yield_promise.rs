@@ -1,7 +1,7 @@
-//! The promise of this node to follow another formation, after the majority of its own has died.
+//! This node's promise to follow another incarnation, after the majority of its own has died.
 //!
-//! Owns whom it was given to and when it is void. While it holds, the node votes for nobody and confirms nothing in its own
-//! formation. Invariant: a node that has promised to follow one formation promises no other until that promise is void.
+//! While the promise holds, the node neither votes nor confirms anything in its own incarnation.
+//! Invariant: a node makes no second promise until the first is void.
 
 use std::time::Duration;
 

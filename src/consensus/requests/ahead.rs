@@ -1,6 +1,7 @@
-//! The state behind everything that a leader has proposed, in which its scripts run.
+//! The state after all entries that the leader has proposed. The leader's scripts run in it.
 //!
-//! Owns what goes from one entry to the next. What becomes of an entry stands in `order.rs`. Invariant: one entry at a time has its turn.
+//! Holds what carries over from one entry to the next; `order.rs` processes the entries. Invariant:
+//! one entry is processed at a time.
 
 use std::sync::Arc;
 

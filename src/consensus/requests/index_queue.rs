@@ -1,6 +1,6 @@
-//! Where those wait who ask a leader for a read index.
+//! The bounded queue of requests for a read index at the leader.
 //!
-//! Owns the bound on them. Does not give the index; `read_index.rs` does. Invariant: who asks beyond the bound waits to ask.
+//! `read_index.rs` answers them. Invariant: when the queue is full, a caller waits to enter it.
 
 use tokio::sync::{mpsc, oneshot};
 

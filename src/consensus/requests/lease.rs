@@ -1,6 +1,7 @@
 //! Reads on the leader's lease.
 //!
-//! Owns the confirmation of a read by it, its renewal, and what a voter promises. `replica::lease` says why no such read is stale.
+//! Confirms a read by the lease, renews the lease, and computes a voter's promise. `replica::lease`
+//! explains why no such read is stale.
 //!
 //! ```text
 //! a read ──► the lease holds ──► answered from this node's state; in its second half the voters are asked again

@@ -1,7 +1,7 @@
-//! What clients ask: writes on their way into the log, linearizable reads, sessions, and Unix time.
+//! Client requests: writes on their way into the log, linearizable reads, sessions, and Unix time.
 //!
-//! Owns both sides of each, that of the node that asks and that of the leader. Invariant: writes of one node enter the log in the
-//! order of their serials.
+//! Has both the requesting node's side and the leader's side. Invariant: one node's writes enter
+//! the log in the order of their serials.
 
 pub(super) mod ahead;
 pub(super) mod features;

@@ -1,9 +1,9 @@
-//! The order in which a leader proposes entries, and the state in which its scripts run.
+//! Proposes this node's entries in order, and runs their scripts.
 //!
-//! Owns the way of every entry of this node into the log. The leader runs a script once and logs what it did. So the script must see all that
-//! is in the log before it, committed or not: for that there is a fork of the state ahead of the one that readers see. Invariants:
-//! entries are proposed one after the other in the order of their stamps; what a script did is taken only by the log that the fork
-//! has followed from its beginning.
+//! The leader runs a script once and logs its effects. The script must see every earlier entry,
+//! committed or not, so it runs on a fork that is ahead of the state that readers see. Invariants:
+//! entries are proposed one at a time, in the order of their stamps; a script's effects are
+//! accepted only by the log that the fork has followed from its start.
 //!
 //! ```text
 //! first script   an entry of the leader's own is applied here ─► fork the state

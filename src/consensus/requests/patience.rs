@@ -1,7 +1,8 @@
-//! How long scripts may run.
+//! Time limits of scripts.
 //!
-//! Owns the clock of the scripts of one entry, and the wish of a client that the one which runs be ended. Invariants: only the work of a
-//! script itself counts against its limit; on a clock that stands still a script ends too, after a number of instructions.
+//! Measures the scripts of one entry, and handles a client's request to kill the running one.
+//! Invariants: only a script's own work counts against its limit; if the clock stands still, a
+//! limit on instructions ends the script.
 
 use std::time::Duration;
 

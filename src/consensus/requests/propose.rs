@@ -1,7 +1,8 @@
-//! Takes batches into the leader's log, in the order in which they come.
+//! Appends batches to the leader's log in the order of their arrival.
 //!
-//! Owns the step from a forwarded batch to a proposal stamped with the cluster's time, for this node's own writer and
-//! for those of others. Invariant: after the first batch that was not taken, none is taken from the same source.
+//! Stamps each batch with the cluster's time, whether it comes from this node's writer or from
+//! another node. Invariant: after a batch is refused, no later batch from the same source is
+//! accepted.
 
 use futures_util::StreamExt;
 use futures_util::stream::FuturesOrdered;

@@ -1,7 +1,9 @@
-//! Gives read indexes: how far a node must have applied to answer the reads that began before it asked.
+//! Read indexes: how far a node must have applied before it answers the reads that began before it
+//! asked.
 //!
-//! Owns the leader's answer (Raft dissertation, section 6.4). Does not wait for the state; see `reads`. Invariant: an index is
-//! given only when, after the question had left, the voters of a majority told that the last vote they gave was this leader's.
+//! This is the leader's side (Raft dissertation, section 6.4); `reads` waits for the state.
+//! Invariant: the leader gives an index only after a majority has confirmed, since the request was
+//! sent, that their last vote went to this leader.
 //!
 //! ```text
 //! a voter asks, and tells its vote ──► same vote here, and both are a majority ───────────────────────► committed index
@@ -9,14 +11,16 @@
 //! anybody else; all who wait share ──► "your last vote?" ──► the other voters ──► a majority of each set ──► committed index
 //! ```
 //!
-//! An entry that takes long and that this leader still hides is not waited for; see `showing`.
+//! A read does not wait for a long entry that this leader still hides; see `showing`.
 //!
-//! Why that is enough: whoever had not voted in a later term when it told had not when the question left. A later leader has the
-//! votes of a majority, one of these among them, so that there was none. All that had been acknowledged is then in this
-//! leader's log, and committed in its eyes once an entry of its own term is.
+//! Why that is enough: a voter that had not voted in a later term when it answered had not done so
+//! when the request was sent. A later leader needs the votes of a majority, which includes one of
+//! these voters, so there was no later leader. Every acknowledged write is therefore in this
+//! leader's log, and the leader knows it to be committed once an entry of its own term is.
 //!
-//! Why the engine is not asked: openraft 0.10.0-alpha.37 counts acknowledgements of appends, and finds the append that one belongs
-//! to by its log id. One that a cut held up from before an election can so be taken for that of a later empty append.
+//! Why the engine is not asked: openraft 0.10.0-alpha.37 counts acknowledgements of appends, and
+//! matches each to its append by log id. An acknowledgement from before an election that a
+//! partition has delayed can thus be mistaken for that of a later empty append.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

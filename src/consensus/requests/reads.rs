@@ -1,7 +1,8 @@
-//! Confirms linearizable reads: many that wait share one question to the leader (Raft dissertation, section 6.4).
+//! Confirms linearizable reads. Waiting reads share one request to the leader (Raft dissertation,
+//! section 6.4).
 //!
-//! Owns the question, and the wait until this node has applied what the answer names; the answer is `read_index`'s. Invariant: a
-//! read is confirmed only by a question that left after the read came.
+//! Sends the request, and waits until this node has applied the index from `read_index`. Invariant:
+//! a read is confirmed only by a request that was sent after the read arrived.
 
 use std::pin::pin;
 use std::sync::Arc;

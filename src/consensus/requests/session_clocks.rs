@@ -1,7 +1,7 @@
-//! When a leader last heard of each session.
+//! When the leader last heard from each session.
 //!
-//! Owns these clocks, which a new leader starts afresh. Ends no session; `sessions.rs` does. Invariant: a leader that was stalled
-//! itself takes no session for silent.
+//! A new leader restarts these clocks. `sessions.rs` ends the sessions. Invariant: a leader that
+//! was stalled itself does not count that time as a session's silence.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

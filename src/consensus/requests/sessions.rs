@@ -1,7 +1,7 @@
-//! What a leader does besides replicating: moves the clock when a key is due, and ends silent sessions.
+//! Opens, renews and ends sessions, and advances the replicated clock when a key is due.
 //!
-//! Owns opening, renewing and ending sessions, on the leader and on the node that has one. Invariant: a session ends only by
-//! a committed entry, and only after this leader alone has waited `session_timeout`.
+//! Has both the leader's side and the side of the session's node. Invariant: only a committed entry
+//! ends a session, and only after the current leader has itself waited `session_timeout`.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,8 @@
-//! What the tasks of this room share: the sessions that a leader has heard of, the clients of this node, and who waits for a read index.
+//! The shared state of the request tasks: session clocks, this node's clients, and the queue for
+//! read indexes.
 //!
-//! Owns the proposal of entries that no client asks for. Invariant: such an entry is applied here when its proposal is done.
+//! Also proposes the leader's own entries. Invariant: such an entry is applied here when its
+//! proposal returns.
 
 use std::sync::Arc;
 

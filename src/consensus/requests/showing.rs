@@ -1,8 +1,8 @@
-//! When an entry that takes long is seen: the leader shows it first, and the others after that.
+//! Decides when a long entry becomes visible: first on the leader, then on the other nodes.
 //!
-//! Owns the question whether it may be seen, and what a leader says of it to those who read. The leader can say of an entry of its
-//! own term that it has not shown: nobody has seen this one, nor any behind it. Invariant: no other node shows such an entry before
-//! the leader of its term has, or a later leader is there.
+//! While the leader hides an entry of its own term, it knows that no client has seen that entry or
+//! a later one. Invariant: no other node shows a long entry until the leader of its term has shown
+//! it, or a later leader exists.
 //!
 //! ```text
 //! leader      work ────────► waits for the voters, at most as long again ─► shows it ──┐
@@ -10,8 +10,9 @@
 //! read index  the entry before it, as long as the leader has not shown it
 //! ```
 //!
-//! Why a read sees all that was acknowledged before it: a read index is given only if no later leader was there when the question
-//! left; see `read_index`. Until then only this leader could have let the entry be seen, and it had not.
+//! Why a read sees every write that was acknowledged before it: a read index is given only if there
+//! was no later leader when the request was sent; see `read_index`. Until then, only this leader
+//! could have made the entry visible, and it had not.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,8 @@
-//! Submits requests to the writer, for callers and for this node itself.
+//! Submits requests to the writer and waits for the replies.
 //!
-//! Owns the wait for the replies, and the two tasks that tell the replicated state what became of this node's clients: which of
-//! them have ended, and who has what it took off a list. Invariant: what must be told is tried until it is done.
+//! Also has two tasks that report on this node's clients to the replicated state: which clients
+//! have ended, and which have received the elements that they popped. Invariant: such a report is
+//! retried until it succeeds.
 
 use std::sync::Arc;
 use std::time::Duration;

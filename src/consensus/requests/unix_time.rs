@@ -1,8 +1,9 @@
-//! Keeps the replicated Unix time right, on the leader: absolute deadlines follow it.
+//! The leader's task that corrects the replicated Unix time, which absolute deadlines follow.
 //!
-//! Owns the question whose wall clock is right, and the entry that tells it. The leader's counts as long as it is near what the log
-//! says; when it is far from that, the voters are asked for theirs, so that a leader whose clock is hours off lets no key expire
-//! early. Invariant: what is stamped after a wall clock was set stands behind the entry that tells of it.
+//! The leader's wall clock counts while it is close to the time in the log. Otherwise the leader
+//! asks the voters for theirs, so that a leader whose clock is hours off expires no key early.
+//! Invariant: an entry stamped after a wall clock was set comes after the entry that reports the
+//! change.
 
 use std::sync::Arc;
 use std::time::Duration;

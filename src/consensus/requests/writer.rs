@@ -1,8 +1,8 @@
-//! Takes what this node asks of the replicated state to the leader, in order, and takes it there again when a leader goes.
+//! Sends this node's writes to the leader in order, and sends them again when the leader changes.
 //!
-//! Owns the session of this node and the one way to the leader that is open at a time. The replies come by
-//! `session/pending.rs`. Invariant: batches leave in the order of their serials; after a break all that are still under way
-//! leave again, before any new one.
+//! Holds this node's session and its one open stream to the leader. Replies come through
+//! `session/pending.rs`. Invariant: batches leave in the order of their serials; after a break, all
+//! unanswered batches are sent again before any new one.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

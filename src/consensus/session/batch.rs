@@ -1,7 +1,7 @@
-//! The batches that this node sends to the leader, and the callers whose requests they hold.
+//! The batches that this node sends to the leader, and the callers that wait for them.
 //!
-//! Owns what is told to a caller whose time is up. Sends nothing. Invariant: a caller hears that its requests had no effect only if
-//! they stand in no log.
+//! Decides which error a caller gets on a timeout. Invariant: a caller hears that its requests had
+//! no effect only if they are in no log.
 
 use std::sync::Arc;
 

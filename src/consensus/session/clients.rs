@@ -1,8 +1,8 @@
-//! The clients of this node whose writes can go with them: the connections at its ports.
+//! This node's clients that can own bound writes, such as connections to its Redis port.
 //!
-//! Owns their numbers, which are never given twice while the process lives, and which of them have ended and are to be
-//! released in the replicated state. Invariant: a client that has bound a write is released after it has ended, whatever
-//! ended it; at most [`BOUND_MAX`] of them are remembered.
+//! Gives each a number that the process never reuses, and tracks ended clients until the replicated
+//! state has released them. Invariants: a client with a bound write is released after it ends, for
+//! any reason; at most [`BOUND_MAX`] such clients are tracked.
 
 use std::collections::BTreeSet;
 use std::fmt;

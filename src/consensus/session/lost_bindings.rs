@@ -1,8 +1,8 @@
-//! What this process had bound and lost with its session, until it is back.
+//! The bound state that this process lost with its session, until it is restored.
 //!
-//! Owns the pieces between the end of one session and the first batches of the next, and which of them came back. Pure; does
-//! not send anything: `pending.rs` does. Invariant: a piece is put back at most once, and only where nothing is by
-//! then: a counter's share is added again only if the end of a session has taken it away.
+//! Keeps the pieces from the end of one session to the first batches of the next. Pure;
+//! `pending.rs` sends them. Invariant: a piece is restored at most once, and only if nothing has
+//! taken its place. A counter's share is added again only if the end of a session removed it.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,9 @@
-//! This node's session in the replicated state: what its callers have asked and not yet heard, and what they have bound.
+//! This node's session in the replicated state: its callers' unanswered requests and their bound
+//! state.
 //!
-//! Owns the batches under way, the clients with bound writes, the receipts, and what is told to the node. Sends nothing and
-//! does not know Raft. Invariant: a reply comes only from an entry that this node has applied.
+//! Holds the pending batches, the clients with bound writes, the receipts, and the notices for the
+//! node. Sends nothing and does not know Raft. Invariant: a reply comes only from an entry that
+//! this node has applied.
 
 pub(super) mod batch;
 pub(super) mod clients;

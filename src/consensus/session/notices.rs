@@ -1,7 +1,8 @@
-//! What consensus tells the node beyond replies: the fate of its sessions, and what went with others.
+//! Notices from consensus to the node: what happened to its sessions, and which state was removed
+//! with other owners.
 //!
-//! Owns the bounded way up. Invariant: telling never waits; what does not fit is counted, and the count is told before the next
-//! notice that fits.
+//! The queue is bounded. Invariant: sending never waits; dropped notices are counted, and the count
+//! precedes the next notice that fits.
 
 use tokio::sync::mpsc;
 use tokio::sync::mpsc::error::TrySendError;

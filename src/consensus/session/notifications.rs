@@ -1,8 +1,9 @@
-//! Keyspace notifications and the messages of scripts and transactions, on their way from the applied entries to the node.
+//! Carries keyspace notifications, and the messages of scripts and transactions, from applied
+//! entries to the node.
 //!
-//! Owns the flags that the entries are applied with, and the bounded queue. Tells nobody. Invariants: putting never waits; an
-//! entry's notifications are queued before anybody hears its replies, all of them or none; what is missing stands as a loss in
-//! its place.
+//! Holds the notification flags and a bounded queue. Publishes nothing. Invariants: queueing never
+//! waits; an entry's notifications are queued all or none, before any caller gets its replies; a
+//! loss is reported at its position in the queue.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};

@@ -1,9 +1,9 @@
-//! What this node has asked of the replicated state and not yet heard.
+//! This node's unanswered requests to the replicated state.
 //!
-//! Owns the batches under way, in the order of their serials, and the clients that wait for an element of a list. A
-//! reply never comes over the network: it comes when this node applies the entry itself, so it cannot reach another
-//! caller, and a read behind a write sees the write. Pure but for its lock. Invariant: the serials under way are
-//! consecutive and end before `next`.
+//! Holds the pending batches in the order of their serials, and the clients that wait for a list
+//! element. A reply never crosses the network. It is made when this node applies the entry, so it
+//! cannot reach another caller, and a read after a write sees the write. Pure except for its lock.
+//! Invariant: the pending serials are consecutive and end before `next`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

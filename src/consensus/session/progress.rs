@@ -1,7 +1,7 @@
-//! How far this node has come, for those who only want to know or to wait for that.
+//! Lets callers read or await this node's position in the log.
 //!
-//! Owns the marks of what is applied and of what this node itself has written. Invariant: the mark of a write is set before the
-//! write is answered, so that who has an answer finds it.
+//! Has two indexes: what is applied, and what this node has written. Invariant: the index of a
+//! write is set before the write is answered, so a caller with a reply finds it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

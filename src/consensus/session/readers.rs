@@ -1,8 +1,8 @@
-//! Clients of this node that wait for streams to grow (`XREAD` with `BLOCK`). They cost the cluster nothing: each reads the state of its
-//! own node again when an entry for one of its streams has been applied there.
+//! This node's clients that wait for new stream entries (`XREAD` with `BLOCK`).
 //!
-//! Owns who waits for which keys. Does not read them. Invariant: who began to wait before a stream has grown is woken, even if it is not
-//! listening at that moment.
+//! They cost the cluster nothing: a client reads the local state again when an entry for one of its
+//! streams is applied here. Invariant: a client that began to wait before a stream grew is woken,
+//! even if it is not polling at that moment.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

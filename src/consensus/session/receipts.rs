@@ -1,8 +1,8 @@
-//! What clients of this node took off lists by a blocking pop, and whether they have it.
+//! Tracks whether this node's clients have received the elements of their blocking pops.
 //!
-//! Owns the receipts and what is still to be told of them to the replicated state, which holds the elements until then.
-//! Does not know how a client confirms: a port does. Invariant: each wait that this node has begun is confirmed or
-//! abandoned, whatever becomes of its caller, unless its session ends first, which gives everything back.
+//! The replicated state holds the elements until it hears the outcome. The Redis port decides what
+//! counts as received. Invariant: each wait that this node began is confirmed or abandoned,
+//! whatever happens to its caller. If the session ends first, all elements are returned.
 
 use std::sync::Arc;
 use std::time::Duration;

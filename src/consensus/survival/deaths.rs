@@ -1,8 +1,10 @@
-//! Ends the sessions of processes that are proven dead, at once and not after `session_timeout`, and succeeds a leader that is.
+//! Ends the sessions of processes that are proven dead without waiting for `session_timeout`, and
+//! replaces a dead leader.
 //!
-//! Owns the look at the locks of this host, and telling this node and the leader, who may run on another. Invariant: what is told is a
-//! session whose process has surely ended. A node in memory has one process in its life. A node with a data folder may start
-//! again on another host, so its lock counts only for a session that was open, and a leadership that had begun, while the lock was
+//! Checks this host's locks, and informs this node and the leader, which may run on another host.
+//! Invariant: a session is reported only if its process has certainly ended. A node without a disk
+//! has only one process in its life. A node with a data folder may restart on another host, so its
+//! lock counts only for a session that was open, or a leadership that had begun, while the lock was
 //! seen held.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
-//! The promise of a node without a cluster to take part in one first formation.
+//! The promise of a node without a cluster to take part in exactly one bootstrap.
 //!
-//! Owns whom it was given to. Invariant: of several nodes that would form a cluster at once, only one can get the promises of all
-//! it needs.
+//! Invariant: if several nodes try to bootstrap at once, only one can get all the promises that it
+//! needs.
 
 use std::time::Duration;
 

@@ -1,7 +1,8 @@
-//! How a cluster comes to be, and how a node comes into one that is.
+//! Bootstraps a cluster, or joins an existing one.
 //!
-//! Owns the steps of a node that is in no cluster. `node/founding.rs` decides when it may found one. Invariant: a founder has the promise of
-//! every node that it can reach, and a member of a cluster gives none.
+//! Has the steps of a node that is in no cluster. `node/fleet/founding.rs` decides when it may
+//! bootstrap. Invariants: a founder has the promise of every node that it can reach; a member of a
+//! cluster gives no promise.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! The state with which a survivor continues: its own, or a newer one from the journal of a dead process.
+//! Chooses the state with which a survivor continues: its own, or a newer one from a dead process's
+//! journal.
 //!
-//! Owns the choice. Reads no file; the recorder does. Invariant: a survivor gives its log up only for a journal that has a committed
-//! entry which the log lacks.
+//! The recorder reads the files. Invariant: a survivor gives up its log only for a journal with a
+//! committed entry that the log lacks.
 
 use std::sync::Arc;
 

@@ -1,6 +1,8 @@
-//! What this node knows of the loss of a majority: since when, what the survivors have told, and what it waits for.
+//! What this node knows about a lost majority: since when, the survivors' answers, and what it
+//! waits for.
 //!
-//! Owns the reason that people see. Decides nothing; `arbiter` does. Invariant: a halt is logged once, and only if it lasts.
+//! Provides the reason that operators see. `arbiter` decides. Invariant: a halt is logged once, and
+//! only if it lasts.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

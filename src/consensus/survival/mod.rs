@@ -1,6 +1,8 @@
-//! How a cluster begins, and how it goes on when processes die: a dead leader, a lost majority, a formation that others left behind.
+//! Bootstrap, and recovery from a dead leader, a lost majority, or an incarnation that the other
+//! nodes have left.
 //!
-//! Owns every change of the formation. Invariant: of one formation at most one other of its branch follows that acknowledges writes.
+//! Every change of incarnation happens here. Invariant: within its branch, an incarnation has at
+//! most one successor that acknowledges writes.
 
 pub(super) mod arbiter;
 pub(super) mod deaths;

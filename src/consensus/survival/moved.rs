@@ -1,7 +1,7 @@
-//! Nodes that have moved to another host with their data, and have left a lock file behind on this one.
+//! Finds nodes that have moved to another host with their data and left a lock file on this one.
 //!
-//! Owns finding them. Ends no session; `deaths` does. Invariant: a lock is made void only when its node has answered after the
-//! lock was found free.
+//! `deaths` ends sessions. Invariant: a lock is voided only if its node answered after the lock was
+//! found free.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

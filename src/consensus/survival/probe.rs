@@ -1,6 +1,8 @@
-//! The question to any node of the fleet, in whatever formation: how is your cluster, and whom can you prove dead?
+//! The probe: asks any node of the fleet, in any incarnation, about its cluster and the deaths that
+//! it can prove.
 //!
-//! Owns both sides of it. `proof` and `split` judge the answers. Invariant: a node is called dead only if its memory is gone.
+//! Has both sides of the call. `proof` and `split` judge the answers. Invariant: a node is reported
+//! dead only if its memory is gone.
 
 use std::net::SocketAddr;
 use std::time::Duration;

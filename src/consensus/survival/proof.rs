@@ -1,10 +1,10 @@
-//! Proofs from other machines that a node has ended, gathered while there is no leader.
+//! Gathers proofs from other machines that a node has ended, while there is no leader.
 //!
-//! Owns the task that probes all living nodes, and what they have answered. `arbiter` judges it. Invariant: a proof is of a node that
-//! kept its data in memory, so it holds for ever.
+//! One task probes all living nodes, and `arbiter` judges the answers. Invariant: a proof concerns
+//! a node that kept its data in memory, so it holds for ever.
 //!
-//! A living process proves the end of another if it finds that one's lock released, if it runs on the same machine after a reboot, or
-//! if it has that one's port on the same machine.
+//! A living process proves another one's end in three ways: it finds the other's lock released, it
+//! runs on the same machine after a reboot, or it holds the other's port on the same machine.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

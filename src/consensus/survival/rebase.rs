@@ -1,8 +1,9 @@
-//! Gives this node another engine: on its own state as a cluster of itself, or on nothing, to follow another formation.
+//! Replaces this node's engine. The new one starts on the node's state as a cluster of one, or
+//! empty, to follow another incarnation.
 //!
-//! Owns the step from one engine to the next: the old one is stopped, all of the log is applied, and the log begins anew
-//! behind it, so that no membership of the old formation is ever replayed. Does not decide when. Invariant: of two engines
-//! only the later one changes the state.
+//! The old engine is stopped, the whole log is applied, and a new log begins after it, so no
+//! membership of the old incarnation is ever replayed. Does not decide when. Invariant: only the
+//! newer engine changes the state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Brings a cluster back whose majority is gone, where the deaths are proven or the operator has allowed it; and lets the nodes of an older epoch follow.
+//! The task that recovers a cluster without a majority, once the deaths are proven or the operator
+//! allows it. It also makes nodes of an older epoch follow.
 //!
-//! Owns the task that looks and acts. The judgement is in `arbiter`, the talk among survivors in `survey`, the step into the next
-//! formation in `reform` and `takeover`. Invariant: while there is a leader with a quorum, nothing is changed.
+//! `arbiter` decides, `survey` talks to the survivors, and `reform` and `takeover` enter the next
+//! incarnation. Invariant: nothing changes while a leader has a quorum.
 
 use std::sync::Arc;
 use std::time::Duration;

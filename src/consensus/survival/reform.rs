@@ -1,7 +1,7 @@
-//! The step into the next formation: of the node that goes on alone, and of those that follow it.
+//! Enters the next incarnation, on the node that continues alone and on the nodes that follow it.
 //!
-//! Owns telling the others, and the operator's word. When it is due, `arbiter` decides; the change of the engine is in `rebase`.
-//! Invariant: a node that keeps its data on disk never gives them up by itself.
+//! Informs the other nodes, and handles the operator's order. `arbiter` decides when, and `rebase`
+//! replaces the engine. Invariant: a node with data on disk never discards it by itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

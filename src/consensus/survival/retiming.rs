@@ -1,7 +1,9 @@
-//! Takes new heartbeat and election times into the engine, which reads them only at its start.
+//! Restarts the engine with new heartbeat and election times, because it reads them only at its
+//! start.
 //!
-//! Owns the round trip that the times allow for, and when this node starts its engine again. Invariant: the leader is the last, and hands over first, so writes wait for
-//! one planned change of leader at most. `replica/restart.rs` keeps the promises of the engine before.
+//! Decides which round trip the times allow for, and when this node restarts. `replica/restart.rs`
+//! keeps the old engine's promises. Invariant: the leader restarts last and hands over first, so
+//! writes wait for at most one planned leader change.
 
 use std::sync::Arc;
 use std::time::Duration;

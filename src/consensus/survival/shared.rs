@@ -1,6 +1,7 @@
-//! What the tasks of this room share: the promises of this node, what it knows of a lost majority, and who is dead.
+//! The shared state of the survival tasks: this node's promises, its view of a lost majority, and
+//! the dead nodes.
 //!
-//! Owns nothing else. Every part of consensus is reached from here, since this room stands on all others. Invariant: see there.
+//! This is the top layer of consensus, so it reaches all others.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

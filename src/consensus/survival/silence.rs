@@ -1,7 +1,7 @@
-//! For how long no leader was heard, counted only while this process ran.
+//! Measures how long no leader was heard.
 //!
-//! Owns how often the majority and the locks are looked at. Invariant: time in which this process itself stood still is no silence
-//! of others.
+//! Also sets how often the majority and the locks are checked. Invariant: time in which this
+//! process was stalled does not count.
 
 use std::time::Duration;
 

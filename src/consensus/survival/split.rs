@@ -1,8 +1,10 @@
-//! What happens when nodes of different formations meet: who yields, and the step into the other cluster.
+//! When nodes of different incarnations meet, decides which side yields, and moves this node into
+//! the other cluster.
 //!
-//! Owns the rule, and the state that a node brings along. `node/merge.rs` carries its keys over. Invariants: a node with a leader yields
-//! only to a formation of a higher rank, or to one that never yields; a node returns to a formation that it has left only with a
-//! snapshot in which it is no member, because it has forgotten its votes there.
+//! Keeps the state that the node brings along; `node/fleet/merge.rs` carries its keys over.
+//! Invariants: a node with a leader yields only to an incarnation of higher rank, or to one that
+//! never yields; a node returns to an incarnation that it has left only with a snapshot in which it
+//! is not a member, because it has forgotten its votes there.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! What a node sees of the others when the majority may be gone, and what it tells them.
+//! The calls among survivors when the majority may be gone.
 //!
-//! Owns the questions among survivors, and both sides of them. Judges nothing; `arbiter` does. Invariant: a node that has a leader
-//! with a quorum promises nothing.
+//! Has both sides of each call. `arbiter` judges the answers. Invariant: a node whose leader has a
+//! quorum promises nothing.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

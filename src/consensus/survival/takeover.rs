@@ -1,20 +1,25 @@
-//! One of two processes on a host goes on alone while the other does not answer, and the other follows it.
+//! Takeover: of two processes on one host, one continues alone while the other does not answer. The
+//! other follows later.
 //!
-//! Owns the step to going on alone, and the way to the one that did. When it is due,
-//! `arbiter` decides. Invariant: of a formation with two voters one goes on at most, and whatever was acknowledged in it is there.
+//! `arbiter` decides when. Invariant: at most one of an incarnation's two voters continues, and it
+//! has every acknowledged write.
 //!
-//! Why that is so, for the voters A and B:
-//! 1. Each write that was acknowledged, and each vote, needed both. So A has all that was ever acknowledged, and B can do
-//!    nothing in this formation without A: commit, elect, confirm a read, change who votes. That holds from the moment A has the
-//!    entry that gives the second of them its vote: all before it is in the log of A, and all after it needs A.
-//! 2. A stops its engine first. What is not in its log by then will never be acknowledged. All that is there, A takes along, also
-//!    what B may yet find to be committed when it wakes.
-//! 3. Only then A looks whether these two are all in the newest membership in its log, and whether A stays a voter. Then it makes
-//!    the claim over the formation. The system lets one succeed. Whoever is too late starts its engine again as it was, finds the
-//!    claim, and follows. This rests on `voters::plan`: a change of voters that has begun is finished, never taken back.
-//! 4. B has the claim before it whenever it wakes. It gives up what it has only once A answers as a member of the next formation.
-//! 5. If A dies while nobody else has its state, the claim is void, and B goes on: with the journal of A if there is one, else
-//!    without what A did alone. If others may have that state, B waits for them or for an operator.
+//! Why, for the voters A and B:
+//! 1. Each acknowledged write and each vote needed both. So A has every acknowledged write, and
+//!    without A, B cannot commit, elect, confirm a read or change the voters. This holds once A has
+//!    the entry that makes the second of them a voter: every earlier entry is in A's log, and every
+//!    later one needs A.
+//! 2. A stops its engine first. An entry that is not in its log by then is never acknowledged. A
+//!    keeps its whole log, including entries that B may find committed when it wakes.
+//! 3. Only then does A check that the newest membership in its log has just these two, and that A
+//!    stays a voter. Then it claims the incarnation. The operating system lets one claim succeed.
+//!    The loser restarts its engine unchanged, finds the claim, and follows. This relies on
+//!    `voters::plan`: a change of voters that has begun is finished, never undone.
+//! 4. B sees the claim whenever it wakes. It discards its state only once A answers as a member of
+//!    the next incarnation.
+//! 5. If A dies while no other node has its state, the claim is void and B continues: with A's
+//!    journal if there is one, else without A's later writes. If other nodes may have that state, B
+//!    waits for them or for an operator.
 
 use std::sync::Arc;
 use std::time::Duration;

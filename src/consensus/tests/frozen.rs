@@ -1,6 +1,6 @@
-//! A leader whose machine is paused together with its clocks, for long, while datagrams to it are lost.
+//! A leader whose machine and clocks are paused for a long time, while datagrams to it are lost.
 //!
-//! Owns nodes with a runtime each, so that one clock can stand still. Invariant: every wait has a deadline.
+//! Each node has its own runtime, so that one clock can stand still.
 
 use futures_util::FutureExt;
 use tokio::runtime::{Builder, Runtime};

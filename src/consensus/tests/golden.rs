@@ -1,6 +1,6 @@
-//! Golden bytes of what holds the engine's own types, on the disk and on the wire.
+//! Golden bytes of the data that contains the engine's own types, on disk and on the wire.
 //!
-//! Owns the comparison with `golden.txt`, which `QUORATE_GOLDEN=write cargo test golden` writes anew. Invariant: another version of
+//! `QUORATE_GOLDEN=write cargo test golden` rewrites `golden.txt`. Invariant: a new version of
 //! openraft changes none of these bytes.
 
 use openraft::EntryPayload;

@@ -1,6 +1,6 @@
-//! What a follower's engine makes of entries and snapshots that a source sends.
+//! Tests of `observers/intake.rs` that need an engine.
 //!
-//! Owns the cases of `observers/intake.rs` that need an engine. Invariant: what others may count on stays in the log.
+//! They check that entries on which other nodes may rely stay in the log.
 
 use openraft::raft::AppendEntriesRequest;
 use openraft::vote::RaftLeaderId;

@@ -1,6 +1,6 @@
 //! Whole groups on an in-memory network under a paused clock.
 //!
-//! Owns the scenarios; each drives the public face of the room. Invariant: every wait has a deadline.
+//! The scenarios use the module's public API. Every wait has a deadline.
 
 mod append;
 mod features;

@@ -1,6 +1,7 @@
-//! A node that is killed and starts on another host with its data, while a former neighbour still sees its lock.
+//! A node that is killed and starts on another host with its data, while a former neighbour still
+//! sees its lock.
 //!
-//! Owns the scenarios. Invariant: every wait has a deadline.
+//! Every wait has a deadline.
 
 use super::*;
 use crate::command::Level;

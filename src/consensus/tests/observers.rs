@@ -1,7 +1,6 @@
-//! Observers: whole groups on an in-memory network under a paused clock.
+//! Observers that follow a group, lose their sources, and become voters.
 //!
-//! Owns the scenarios in which nodes outside the Raft group follow it, lose their sources, and come into it. Invariant: every
-//! wait has a deadline, and every scenario ends with equal states.
+//! Every scenario ends with equal states on all nodes.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Which entries a leader sends to a follower at once, which together, and which the follower may commit.
+//! Which entries a leader sends to a follower at once, which it batches, and which the follower may
+//! commit.
 
 use openraft::EntryPayload;
 use openraft::raft::AppendEntriesRequest;

@@ -1,6 +1,6 @@
-//! Read indexes in groups of whole nodes, whose leaders are cut off or replaced.
+//! Tests of `requests/read_index.rs` in groups whose leaders are cut off or replaced.
 //!
-//! Owns the cases of `requests/read_index.rs` that need a network. Invariant: an index is given only by who leads still.
+//! They check that only a current leader gives an index.
 
 use super::*;
 use crate::consensus::replica::raft::Vote;

@@ -1,6 +1,6 @@
-//! The loss of a majority on one host in memory: who goes on, who halts, who follows.
+//! A majority dies on one host, without disks: which nodes continue, halt or follow.
 //!
-//! Owns the scenarios; the judgement alone is tested in `arbiter`. Invariant: every wait has a deadline.
+//! `arbiter` has the tests of the decision alone.
 
 use std::time::Duration;
 

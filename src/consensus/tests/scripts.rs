@@ -1,4 +1,4 @@
-//! Lua scripts on whole groups: each runs once, behind everything that was proposed before it.
+//! Lua scripts on whole groups: each runs once, after everything that was proposed before it.
 
 use futures_util::future::join_all;
 

@@ -1,6 +1,6 @@
-//! Entries that take long, in groups of whole nodes.
+//! Tests of `requests/showing.rs`: long entries in groups of whole nodes.
 //!
-//! Owns the cases of `requests/showing.rs`. Invariant: what one node has shown, every later read sees.
+//! They check that every later read sees what any node has shown.
 
 use super::*;
 use crate::consensus::replica::long::LONG;

@@ -1,7 +1,7 @@
-//! openraft's own suite for log stores and state machines, on memory and on a simulated disk; and what a store makes of what
-//! it finds.
+//! Runs openraft's suite for log stores and state machines, in memory and on a simulated disk. Also
+//! tests how a store opens existing data.
 //!
-//! Owns how both are built, and the disks of the scenarios. Invariant: each store of the suite begins empty.
+//! Each store of the suite starts empty.
 
 use std::sync::Arc;
 

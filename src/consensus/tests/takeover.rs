@@ -1,7 +1,6 @@
-//! Two processes on one host that do not hear each other: one goes on, and the other follows it.
+//! Two processes on one host cannot reach each other: one continues, and the other follows it.
 //!
-//! Owns the scenarios with whole nodes. Here both live on and are cut off; the simulator also stops one of them. Invariant: every
-//! wait has a deadline.
+//! Here both keep running. The simulator also stops one of them.
 
 use std::time::Duration;
 

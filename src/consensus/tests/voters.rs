@@ -1,7 +1,6 @@
-//! Voters: whole groups on an in-memory network under a paused clock.
+//! Nodes join, die and leave, and the votes move accordingly.
 //!
-//! Owns the scenarios in which nodes come, die and leave, and the votes follow. Invariant: every wait has a deadline, and
-//! where nobody dies no write fails.
+//! In scenarios without a death, no write may fail.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Leaving on purpose: first the lead and the vote go to others while everything still works, then the session ends.
+//! A planned leave: the node first hands over leadership and its vote while it still serves, and
+//! then ends its session.
 //!
-//! Owns both sides of it, that of the node that leaves and that of the leader which lets it go. What is to be done with the
-//! votes, the plan decides. Invariant: a leave ends in bounded time, whether or not anybody answers.
+//! Has the leaving node's side and the leader's side. The plan decides where the votes go.
+//! Invariant: a leave ends in bounded time, even if no other node answers.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Sees to it on the leader that the right nodes vote: carries out what the plan says.
+//! The leader's task that changes the voters as the plan says.
 //!
-//! Owns the changes of the membership. What the plan looks at is in `sight.rs`. Invariant: a change is made only to the membership
-//! that the plan has seen (compare and set), and one at a time.
+//! `sight.rs` builds the plan's input. Invariant: changes are made one at a time, and only to the
+//! membership that the plan has seen (compare and set).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

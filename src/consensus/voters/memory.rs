@@ -1,6 +1,7 @@
-//! What a node remembers for the voters: who leaves, who is gone, and on the leader since when it has seen whom.
+//! What a node remembers for the choice of voters: leaving nodes, dead nodes, and on the leader
+//! when it first saw each node.
 //!
-//! Owns these clocks, which start afresh with each leader, and the last decision. Decides nothing. Invariant: what is remembered is
+//! The clocks restart with each leader. Also keeps the last decision. Invariant: all of it is
 //! bounded in time or number.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};

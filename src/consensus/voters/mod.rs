@@ -1,7 +1,8 @@
-//! Who votes: the plan, the leader's task that carries it out, and leaving on purpose.
+//! The choice of voters: the plan, the leader's task that carries it out, and planned leaves.
 //!
-//! Owns every change of the Raft membership of a healthy cluster. A lost majority is `survival`'s matter. Invariant: one change at a
-//! time, each made to the membership that its plan has seen.
+//! Makes every change to the Raft membership of a healthy cluster. `survival` handles a lost
+//! majority. Invariant: changes are made one at a time, each to the membership that its plan has
+//! seen.
 
 pub(super) mod leave;
 pub(super) mod manager;

@@ -1,6 +1,7 @@
-//! What the tasks of this room share: who leaves, who is gone, and whether the others let this node go.
+//! The shared state of the voter tasks: leaving nodes, dead nodes, and whether the others have let
+//! this node go.
 //!
-//! Owns the rules for who shall vote. Decides nothing. Invariant: a node that was let go has no vote.
+//! Invariant: a node that was let go has no vote.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

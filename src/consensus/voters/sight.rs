@@ -1,7 +1,6 @@
-//! What the leader sees when it decides who shall vote.
+//! Builds the view for `plan` from the engine's metrics, the sessions and the leader's clocks.
 //!
-//! Owns the translation of the engine's figures, the sessions and the leader's clocks into the view that `plan` takes. Changes
-//! nothing. Invariant: a node that has never answered this leader counts as silent.
+//! Changes nothing. Invariant: a node that has never answered this leader counts as silent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

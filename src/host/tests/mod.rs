@@ -1,6 +1,6 @@
-//! Lock files in a folder of their own, and the host in memory held to the same judgements.
+//! Tests of the lock files, and the same tests on the host in memory.
 //!
-//! Owns the promises of the room. Invariant: no test waits.
+//! No test waits.
 
 use std::fs::{self, File};
 use std::path::Path;

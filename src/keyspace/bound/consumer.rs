@@ -1,7 +1,7 @@
-//! Consumers of streams that are bound to whoever reads as them.
+//! Stream consumers that are bound to the session or client that reads as them.
 //!
-//! Owns what happens when that one ends: what is pending for the consumer counts as given long ago, so that the next XAUTOCLAIM gets it.
-//! What else can be bound, and how, stands in `mod.rs`. Invariant: the entries and the consumer stay.
+//! When the owner ends, the consumer's pending entries count as delivered long ago, so the next
+//! XAUTOCLAIM takes them. Invariant: the entries and the consumer are kept.
 
 use bytes::Bytes;
 

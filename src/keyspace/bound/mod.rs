@@ -1,10 +1,12 @@
-//! Bound state: what a write binds, and what goes when its owner ends.
+//! Bound state: what a write binds, and what is removed when its owner ends.
 //!
-//! Owns the rules. A string or a field has the one owner who wrote it last; a member of a set, sorted or not, stays while anyone
-//! holds it;
-//! a counter remembers how much of it is whose; a consumer of a stream has the owner who read last as it (`consumer.rs`). What nobody bound, or an unbound write replaced, stays. The table behind it is
-//! in `stakes.rs`. Invariant: a stake names only what is there, so whoever removes or replaces a value removes its stakes
-//! ([`Keyspace::take`] and [`Writer::put`] do for a whole key).
+//! A string or a field belongs to its last writer. A member of a set or sorted set stays while any
+//! owner holds it. A counter records each owner's share. A stream consumer belongs to its last
+//! reader (`consumer.rs`). Unbound values stay, including those that an unbound write has replaced.
+//! `stakes.rs` has the table.
+//!
+//! Invariant: a stake refers only to an existing value, so code that removes or replaces a value
+//! also removes its stakes. [`Keyspace::take`] and [`Writer::put`] do so for a whole key.
 
 pub(super) mod consumer;
 pub(super) mod stakes;

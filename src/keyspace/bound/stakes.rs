@@ -1,8 +1,8 @@
 //! The side table of bound state: which owner has a stake in which value.
 //!
-//! Owns the stakes, sharded as the keys are so that a snapshot shares every shard that is not written meanwhile, and the
-//! index from owners to them, which follows from the stakes. What a write does to stakes, and what goes when an owner ends,
-//! stands in `mod.rs`. Invariants: the index names exactly the stakes that there are; no stake is without an owner.
+//! The stakes are sharded like the keys, so a snapshot shares every unchanged shard. An index from
+//! owners to stakes is derived from them. `mod.rs` has the rules. Invariants: the index lists
+//! exactly the existing stakes; every stake has an owner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

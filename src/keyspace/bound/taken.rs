@@ -1,7 +1,6 @@
-//! What goes with its owner, as others are told of it.
+//! Describes the state that was removed with its owner.
 //!
-//! Owns the names of owners and of what they own, with all that is needed to put it back. Does not know how it is kept:
-//! that stands in `mod.rs`. Invariant: plain data.
+//! Plain data that names the owner and the values, with everything needed to restore them.
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};

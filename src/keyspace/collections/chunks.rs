@@ -1,8 +1,9 @@
-//! Elements in a row, kept in chunks, so that no change moves or copies more than a few chunks at once.
+//! A chunked deque: no change moves or copies more than a few chunks.
 //!
-//! Owns the chunks of lists, and those of the entries of sets and hashes. A snapshot shares each chunk until it is written.
-//! Knows nothing of keys or hashes. Invariants: chunks between the first and the last are full and none is empty, so that a
-//! place leads to its chunk without a search; there is more than one only while the elements do not fit into one.
+//! Stores the elements of lists, and the entries of sets and hashes. A snapshot shares each chunk
+//! until it is written. Invariants: no chunk is empty and all inner chunks are full, so a position
+//! gives its chunk without a search; there are several chunks only while the elements do not fit
+//! into one.
 
 use std::collections::VecDeque;
 use std::ops::Range;

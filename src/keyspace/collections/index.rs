@@ -1,8 +1,9 @@
-//! Finds the place of a key among the entries of a large set or hash.
+//! A hash index from a key to its position in a large set or hash.
 //!
-//! Owns the hash and the slots. They lie in many small tables, the parts. When the entries have grown by so many, one part is
-//! split in two (linear hashing, Litwin 1980), so that no change ever rehashes all, and a snapshot shares each part until it is
-//! written. Holds no keys: whoever asks compares them. Invariant: there is one slot for each entry.
+//! The slots are in many small tables, the parts. As the entries grow, one part at a time is split
+//! (linear hashing, Litwin 1980). So no change rehashes everything, and a snapshot shares each part
+//! until it is written. The index holds no keys; the caller compares them. Invariant: each entry
+//! has one slot.
 
 use std::hash::{BuildHasher, RandomState};
 use std::sync::{Arc, LazyLock};

@@ -1,8 +1,8 @@
-//! Items in a row that are found by their rank, and by a question that divides them.
+//! A counted B+ tree: finds an item by its rank, or by a predicate that partitions the items.
 //!
-//! Owns a B+ tree whose branches know how many items they have. A snapshot shares each part of it until that is written.
-//! Knows nothing of scores: whoever asks tells what comes before what. Invariants: no branch is empty; all leaves are equally
-//! deep; each branch has the count and the first item of its part.
+//! A snapshot shares each subtree until it is written. The caller defines the order. Invariants: no
+//! branch is empty; all leaves have the same depth; each branch stores the count and the first item
+//! of its subtree.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Picks elements of a collection at random: once each, or again and again.
+//! Picks random elements of a collection, with or without repetition.
 //!
-//! Owns how many draws an answer is worth. The numbers come from the generator that is handed in. Invariant: what is
-//! picked depends on the generator and on the number of elements alone.
+//! The caller provides the generator. Invariant: the picks depend only on the generator and the
+//! number of elements.
 
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
-//! Keys with values in the order in which they came, for databases, sets and hashes.
+//! A map in insertion order, for databases, sets and hashes.
 //!
-//! Owns the order, which depends on the history of changes alone: a new key goes to the end, and the last one takes the place
-//! of one that is removed. Where a key is, `index.rs` knows; how entries are kept, `chunks.rs`. Invariant: while there is an
-//! index, it has each entry at its place.
+//! The order depends only on the history of changes: a new key goes to the end, and the last key
+//! takes the position of a removed one. `index.rs` finds keys, and `chunks.rs` stores the entries.
+//! Invariant: if there is an index, it has the position of every entry.
 
 use std::ops::Deref;
 

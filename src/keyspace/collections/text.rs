@@ -1,8 +1,8 @@
-//! Bytes as the keyspace holds them by the million: names of keys, and strings.
+//! A compact byte string for key names and string values.
 //!
-//! Owns how they lie in memory. What comes from a client or goes to one is `Bytes`, whose handle of 32 bytes and whose counter in
-//! memory of its own cost more than most keys. Short bytes are copied on their way in and out, which costs no more than to share
-//! them would; long ones are shared. Invariant: the length alone decides how bytes are kept.
+//! Clients' data are `Bytes`, whose 32-byte handle and separate counter cost more than most keys.
+//! Short strings are therefore copied in and out, which costs no more than sharing them. Long ones
+//! are shared. Invariant: only the length decides the representation.
 
 use std::cmp::Ordering;
 use std::fmt;

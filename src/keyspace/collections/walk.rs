@@ -1,8 +1,8 @@
-//! Walks a collection page by page: `SSCAN`, `HSCAN`.
+//! Scans a collection page by page, for `SSCAN` and `HSCAN`.
 //!
-//! Owns what their cursor means: how many places, counted from the front, are still to be shown. A removal moves the last
-//! element to a place before it, so that a walk from the back to the front never misses an element that stays.
-//! Invariant: an element that is there from the first page to the last is shown at least once.
+//! The cursor is the number of positions, from the front, that are still to be returned. A removal
+//! moves the last element to an earlier position, so a scan from back to front misses no remaining
+//! element. Invariant: an element that exists during the whole scan is returned at least once.
 
 use bytes::Bytes;
 

@@ -1,7 +1,7 @@
-//! How much work an entry is, told before it is applied.
+//! Estimates an entry's work before it is applied: how many elements it reads, writes or returns.
 //!
-//! Owns the estimate: about how many elements applying an entry looks at, writes or answers. Invariant: it follows from the entry
-//! and the state before it alone, so that all nodes agree on which entries take long.
+//! Invariant: the estimate depends only on the entry and the state before it, so all nodes agree on
+//! which entries are long.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,9 @@
-//! The size of the state: a fixed formula over the data, close to what they take in memory.
+//! The size of the state: a fixed formula that approximates its memory use.
 //!
-//! Owns the formula, and which keys belong to the reserve. Each collection keeps its own count; `quota.rs` compares the sum with the
-//! limit. Invariant: the size follows from the content alone, so a node that restored a snapshot has the same as the others. The
-//! numbers here decide replies: only a new feature level may change them.
+//! Also defines which keys belong to the reserve. Each collection keeps its own count, and
+//! `quota.rs` compares the sum with the limit. Invariant: the size depends only on the content, so
+//! it is the same on a node that has restored a snapshot. The numbers here decide replies, so only
+//! a new feature level may change them.
 
 use std::iter::Sum;
 use std::ops::Add;

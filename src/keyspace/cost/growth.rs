@@ -1,7 +1,8 @@
-//! How much a command adds to the state at most, as far as its words tell.
+//! An upper bound on how much a command adds to the state, from its arguments alone.
 //!
-//! Owns that estimate for each command. A command whose result can be far larger than its words counts only its key here, and
-//! checks the result itself before it stores it (`quota.rs`). Invariant: a command that only removes or reads needs nothing.
+//! If a result can be far larger than the arguments, only the key counts here, and the command
+//! checks the result before it stores it (`quota.rs`). Invariant: a command that only removes or
+//! reads needs no space.
 
 use bytes::Bytes;
 

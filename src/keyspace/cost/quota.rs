@@ -1,7 +1,8 @@
 //! The limit on the size of the state, and which commands it refuses.
 //!
-//! Owns the verdict. `footprint.rs` counts the state, and `growth.rs` estimates commands. The limit comes from the log, so there is none
-//! below [`Level::V0_3`](crate::command::Level::V0_3). Invariant: a command, transaction or script that is refused has no effect.
+//! `footprint.rs` measures the state, and `growth.rs` estimates commands. The limit comes from the
+//! log, so there is none below [`Level::V0_3`](crate::command::Level::V0_3). Invariant: a refused
+//! command, transaction or script has no effect.
 
 use bytes::Bytes;
 

@@ -1,8 +1,8 @@
-//! When a key is due: once some time has gone by, or at an instant of Unix time.
+//! Deadlines: relative to the replicated clock, or absolute in Unix time.
 //!
-//! Owns the two kinds of deadlines and how one is told in the terms of the other. The replicated clock is steady: it goes on with
-//! the time that goes by, whatever happens to wall clocks; the log tells how far Unix time is from it. What is due stands in `due.rs`. Invariant: a key keeps
-//! the kind of deadline that it was given, so that a correction of Unix time moves the absolute deadlines alone.
+//! Converts between the two. The replicated clock is monotonic and ignores wall clocks; the log
+//! records its offset from Unix time. Invariant: a key keeps the kind of deadline that it was
+//! given, so a correction of Unix time moves only absolute deadlines.
 
 use std::time::Duration;
 

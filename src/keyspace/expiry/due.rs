@@ -1,7 +1,6 @@
-//! Keys and fields whose time has passed, and how they go.
+//! Removes expired keys and fields: a few with each applied entry, the earliest first.
 //!
-//! Owns their removal while entries are applied, the earliest first and some with each entry. What a deadline is stands in
-//! `deadline.rs`. Invariant: what the log has once declared gone never comes back, whatever happens to clocks.
+//! Invariant: once the log has expired something, it never comes back, whatever happens to clocks.
 
 use std::sync::Arc;
 

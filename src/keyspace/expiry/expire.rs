@@ -1,7 +1,6 @@
-//! What deadline commands do.
+//! Executes the commands of `command/keys/expire.rs`.
 //!
-//! Owns the deadline half of `apply` and `read`; what the commands are stands in `command/keys/expire.rs`, and the kinds of deadlines
-//! in `deadline.rs`. Invariant: what is told of time is told by the clocks of the entry or of the read.
+//! Invariant: the times in a reply use the clocks of the entry or of the read.
 
 use bytes::Bytes;
 

@@ -1,7 +1,7 @@
-//! What commands on fields that expire do.
+//! Executes the commands of `command/hashes/field_expire.rs`.
 //!
-//! Owns their half of `apply` and `read`; what the commands are stands in `command/hashes/field_expire.rs`, and where deadlines are kept in
-//! `fields.rs`. Invariant: a deadline that has passed removes its field at once, and never stands in the hash.
+//! `fields.rs` stores the deadlines. Invariant: a deadline in the past removes its field at once
+//! and is never stored.
 
 use bytes::Bytes;
 

@@ -1,7 +1,7 @@
-//! Fields with their values, and when those of them are due that expire.
+//! A hash value: its fields, their values and their deadlines.
 //!
-//! Owns the hash as a value. A field without a deadline costs what it costs in a plain table. Does not know commands. Invariants: a
-//! deadline is of a field that is there; setting a field takes its deadline away, as in Redis.
+//! A field without a deadline costs the same as in a plain table. Invariants: each deadline belongs
+//! to an existing field; setting a field clears its deadline, as in Redis.
 
 use std::ops::Bound;
 

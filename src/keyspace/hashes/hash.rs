@@ -1,7 +1,6 @@
-//! What hash commands do.
+//! Executes the commands of `command/hashes/hash.rs`.
 //!
-//! Owns the hash half of `apply` and `read`; what the commands are stands in `command/hashes/hash.rs`. Invariant: a command that
-//! would change nothing does not touch the hash, so that one shared with a snapshot is not copied for it.
+//! Invariant: a command that changes nothing does not copy a hash that a snapshot shares.
 
 use std::sync::Arc;
 

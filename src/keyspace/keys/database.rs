@@ -1,7 +1,7 @@
-//! What commands on whole databases do.
+//! Executes the commands of `command/keys/database.rs`, and defines the cursor of SCAN.
 //!
-//! Owns their half of `apply` and `read`, the cursor of SCAN included; what they are stands in `command/keys/database.rs`.
-//! Invariant: a key that is there during a whole walk with SCAN is given at least once, whatever comes and goes meanwhile.
+//! Invariant: a key that exists during a whole SCAN is returned at least once, whatever else
+//! changes.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Values in Redis' own format: what `DUMP` gives, what `RESTORE` takes, and a snapshot as an RDB file.
+//! Converts values to and from Redis' format, for `DUMP`, `RESTORE` and RDB files.
 //!
-//! Owns how a value of the keyspace becomes one of `rdb`, piece by piece, and the reverse. The bytes are the business of `rdb`.
-//! Invariant: nothing that has expired is written, and a deadline is written as an instant of Unix time.
+//! Works piece by piece; `rdb` encodes the bytes. Invariants: nothing expired is written; deadlines
+//! are written as Unix time.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
-//! What commands tell that look behind a key.
+//! Executes OBJECT and MEMORY USAGE: names of encodings, and memory estimates.
 //!
-//! Owns the names of encodings and the estimate of memory; what the commands are stands in `command/keys/inspect.rs`.
-//! Invariant: what is told depends on the value alone, so that every node tells the same.
+//! Invariant: the reply depends only on the value, so it is the same on every node.
 
 use bytes::Bytes;
 

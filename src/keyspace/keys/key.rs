@@ -1,7 +1,6 @@
-//! What key commands do.
+//! Executes the commands of `command/keys/key.rs`.
 //!
-//! Owns the key half of `apply` and `read`; what the commands are stands in `command/keys/key.rs`. Invariant: a key that goes
-//! to another name or database takes its deadline and its owners along.
+//! Invariant: a key that is renamed or moved keeps its deadline and its owners.
 
 use bytes::Bytes;
 

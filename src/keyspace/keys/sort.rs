@@ -1,7 +1,7 @@
-//! What SORT does.
+//! Executes SORT, including the lookups of BY and GET.
 //!
-//! Owns the order of elements and the look behind the keys that BY and GET name; what the command is stands in `command/keys/sort.rs`.
-//! Invariant: a reader sorts element by element, so that others can run in between, and elements that are equal keep their order.
+//! Invariants: a read sorts in steps, so that other tasks can run in between; equal elements keep
+//! their order.
 
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;

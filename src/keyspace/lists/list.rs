@@ -1,8 +1,7 @@
-//! What list commands do.
+//! Executes the commands of `command/lists/list.rs`.
 //!
-//! Owns the list half of `apply` and `read`; what the commands are stands in `command/lists/list.rs`, what waiting ones do in
-//! `waits/blocking.rs`. Invariant: a command that would change nothing does not touch the list, so that one shared with a
-//! snapshot is not copied for it.
+//! The blocking ones are in `waits/blocking.rs`. Invariant: a command that changes nothing does not
+//! copy a list that a snapshot shares.
 
 use std::ops::Range;
 

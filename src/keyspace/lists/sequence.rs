@@ -1,7 +1,7 @@
-//! A list as a value: its elements, and how many bytes they have together.
+//! A list value: its elements and their total size in bytes.
 //!
-//! Owns that count; `collections/chunks.rs` keeps the elements. Invariant: every change goes through this file, so the count is the sum of the
-//! elements' lengths.
+//! `collections/chunks.rs` stores the elements. Invariant: every change goes through this file, so
+//! the total is always right.
 
 use std::ops::Range;
 

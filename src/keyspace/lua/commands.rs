@@ -1,7 +1,7 @@
-//! What commands about Lua scripts do to the replicated state.
+//! Applies the script commands to the replicated state.
 //!
-//! Owns the repetition of what a script wrote that the leader has run. Runs no Lua; `rehearsal.rs` lets the leader do that before an entry is
-//! logged. Invariant: a script's writes take effect on the state on which it ran, or not at all.
+//! Replays the writes of a script that the leader has run in `rehearsal.rs`. Runs no Lua.
+//! Invariant: a script's writes take effect on the state on which it ran, or not at all.
 
 use super::store::ScriptStore;
 use crate::command::script::{Ran, ScriptName, Write};

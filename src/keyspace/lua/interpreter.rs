@@ -1,6 +1,6 @@
-//! What the leader's scripts need of a runtime, and the runtime of them.
+//! The two traits between the keyspace and the Lua runtime, so that neither knows the other.
 //!
-//! Owns the two traits between the keyspace and Lua. Neither knows the other. What a call does stands in `rehearsal.rs`.
+//! `rehearsal.rs` handles a script's calls.
 
 use std::collections::VecDeque;
 

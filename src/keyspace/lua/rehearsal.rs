@@ -1,8 +1,9 @@
-//! How the leader runs scripts: on a fork of the state, before their entry is logged.
+//! Runs scripts on the leader, on a fork of the state, before their entry is logged.
 //!
-//! Owns what a script may call and what is noted of it, so that every node can do the same without Lua. Knows no Lua: it is handed in as an
-//! [`Interpreter`]. Invariant: a fork that has rehearsed an entry is in the state of a node that has applied what the entry
-//! became; where a script was stopped, the fork is of no use any more.
+//! Decides what a script may call, and records its writes so that every node can replay them
+//! without Lua. The caller provides an [`Interpreter`]. Invariant: afterwards the fork equals the
+//! state of a node that has applied the resulting entry. If a script was stopped, the fork must be
+//! discarded.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

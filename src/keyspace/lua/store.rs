@@ -1,7 +1,6 @@
-//! The Lua scripts that are kept for EVALSHA.
+//! The Lua scripts that are stored for EVALSHA, with their limits and eviction.
 //!
-//! Owns their bounds, and which script is evicted. Runs none. Invariant: scripts that came by `EVAL` evict loaded ones only to get a
-//! tenth of the store.
+//! Invariant: scripts from `EVAL` evict loaded scripts only until they have a tenth of the store.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

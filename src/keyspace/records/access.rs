@@ -1,7 +1,8 @@
-//! How a command reaches the keys of its database: hides what is due, keeps deadlines and revisions right.
+//! How a command accesses the keys of its database.
 //!
-//! Owns the rules that every type shares: a due key is absent, a collection that becomes empty goes, a change moves the
-//! revision that `WATCH` compares. Invariant: no other file of this room touches `Keyspace::databases` to change a key.
+//! Enforces the rules that all types share: an expired key is absent, an emptied collection is
+//! removed, and a change advances the revision that `WATCH` compares. Invariant: no other file
+//! changes a key in `Keyspace::databases`.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! How many keys of each type there are.
+//! Counts the keys of each type.
 //!
-//! Owns the count, which `shards.rs` keeps with each key that comes and goes. Knows no types but by their names. Invariant: the
-//! counts of a database add up to its keys, those included that are due and not yet removed.
+//! `shards.rs` updates the counts. Invariant: a database's counts add up to its keys, including
+//! expired keys that are not removed yet.
 
 /// The counts of one database, in the order in which its types first came.
 #[derive(Clone, Debug, Default)]

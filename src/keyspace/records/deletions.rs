@@ -1,8 +1,9 @@
-//! Remembers when keys were deleted, so that `WATCH` notices a key that came and went.
+//! Remembers when keys were deleted, so that `WATCH` notices a key that was created and deleted
+//! again.
 //!
-//! Owns the recent deletions as 64-bit hashes of (database, key), oldest first, bounded. A collision or a forgotten
-//! deletion makes a transaction abort that need not have; never the reverse. Invariant: a deletion younger than `floor`
-//! is found here.
+//! Keeps a bounded list of recent deletions as 64-bit hashes of (database, key), oldest first. A
+//! collision or a forgotten deletion can abort a transaction needlessly, but never hides a change.
+//! Invariant: every deletion after `forgotten_up_to` is in the list.
 
 use std::collections::{BTreeMap, VecDeque};
 

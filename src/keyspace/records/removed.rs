@@ -1,7 +1,6 @@
-//! What commands have removed and what takes long to free.
+//! Holds large removed values, so that the caller can free them on another thread.
 //!
-//! Owns large values between their removal and the moment when their memory is given back, so that whoever applies entries can
-//! do that on another thread. Is no part of the state. Invariant: it holds what one entry removed, and no more.
+//! Not part of the state. Invariant: it holds only what one entry has removed.
 
 use std::sync::Arc;
 

@@ -1,9 +1,10 @@
-//! One of the sixteen databases: keys to records, and when they are due.
+//! One of the sixteen databases: its records by key, and their deadlines.
 //!
-//! Owns where a record lies: in one of 1,024 shards by a fixed hash of its key, so that a snapshot shares every shard
-//! that is not written meanwhile, and `SCAN` has a cursor that survives growth. Knows nothing of clocks or types.
-//! Invariants: `len` is the sum of the shards' lengths; `deadlines` has exactly the records with one, and `due_fields` the hashes with fields that have one; the order of
-//! iteration depends on the history of commands alone; a key that is overwritten keeps its place.
+//! A fixed hash of the key selects one of 1,024 shards. So a snapshot shares every unchanged shard,
+//! and a `SCAN` cursor survives growth. Invariants: `len` is the sum of the shards' lengths;
+//! `deadlines` has exactly the records with a deadline, and `due_fields` the hashes with expiring
+//! fields; the order of iteration depends only on the history of commands; an overwritten key keeps
+//! its position.
 
 use std::collections::BTreeSet;
 use std::collections::btree_set::Range;

@@ -1,9 +1,9 @@
-//! The values a key can hold, and the record that stands behind a key.
+//! The values that a key can hold, and the record stored for each key.
 //!
-//! Owns their shape in memory. Collections keep insertion order, so that what a client sees depends on the history of
-//! commands alone and never on a hash seed; they sit behind an `Arc`, so that a snapshot or a reader shares them. A write to
-//! one that is shared copies its lists of chunks, and the chunks that it changes. Invariant: no collection in the keyspace is
-//! empty, except for streams.
+//! Collections keep insertion order, so replies depend only on the history of commands and never on
+//! a hash seed. They are behind an `Arc`, so that snapshots and readers share them. A write to a
+//! shared collection copies its lists of chunks and the chunks that it changes. Invariant: no
+//! collection is empty, except for streams.
 
 use std::sync::Arc;
 

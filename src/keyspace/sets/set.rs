@@ -1,7 +1,6 @@
-//! What commands on one set do, and SMOVE.
+//! Executes the commands of `command/sets/set.rs`.
 //!
-//! Owns the set half of `apply` and `read`; what the commands are stands in `command/sets/set.rs`. Invariant: a command that
-//! would change nothing does not touch the set, so that one shared with a snapshot is not copied for it.
+//! Invariant: a command that changes nothing does not copy a set that a snapshot shares.
 
 use bytes::Bytes;
 

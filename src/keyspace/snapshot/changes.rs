@@ -1,7 +1,7 @@
-//! Which keys differ between two snapshots, in the form in which a Redis takes them.
+//! Finds the keys that differ between two snapshots, in a form that can be written to a Redis.
 //!
-//! Owns the comparison. It skips all that the snapshots share. Invariant: a copy of the earlier snapshot that takes all changes
-//! has the keys of the later one, whatever has caused them.
+//! Skips all data that the snapshots share. Invariant: the earlier snapshot plus the changes has
+//! the keys of the later one, whatever caused the changes.
 
 use std::sync::Arc;
 

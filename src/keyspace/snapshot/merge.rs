@@ -1,6 +1,7 @@
-//! The keys of a cluster that has yielded, held against those of the cluster that goes on.
+//! Compares the keys of a cluster that has yielded with those of the surviving cluster.
 //!
-//! Owns which keys are carried over and which conflict. Changes neither state. Invariant: no key of the cluster that goes on is replaced.
+//! Decides which keys are carried over and which conflict. Changes neither state. Invariant: no key
+//! of the surviving cluster is replaced.
 
 use std::collections::BTreeSet;
 

@@ -1,8 +1,8 @@
-//! The whole keyspace as bytes: taking a snapshot and writing it down.
+//! Takes a snapshot of the keyspace and encodes it.
 //!
-//! Owns the snapshot's format: a sequence of chunks, each a list of items, so that neither side ever holds a second copy
-//! of everything. How a keyspace is made of it stands in `restore.rs`. Invariant: equal states give equal chunks, whatever
-//! node made them, and everything that a later reply can depend on is in them.
+//! The format is a sequence of chunks, each a list of items, so neither side holds a second copy of
+//! everything. `restore.rs` reads it. Invariants: equal states give equal chunks on every node; the
+//! chunks have everything that a later reply can depend on.
 //!
 //! ```text
 //! chunk    codec version, items (a list, bincode)              about 1 MiB at most, unless one item is larger
@@ -17,8 +17,9 @@
 //! last     End with the number of chunks and items before it and the digest of those chunks
 //! ```
 //!
-//! The number of the format is the feature level of the state. Format 2 lacks `Shared`, `LoadedScript`, `Messages`, `Epochs` and `Claim`.
-//! Format 1 ends with `Served`, and all its deadlines are of the replicated clock; it is read as level 2.
+//! The number of the format is the feature level of the state. Format 2 lacks `Shared`,
+//! `LoadedScript`, `Messages`, `Epochs` and `Claim`. Format 1 ends with `Served`, and all its
+//! deadlines are of the replicated clock; it is read as level 2.
 
 pub(super) mod changes;
 pub(crate) mod merge;

@@ -1,7 +1,7 @@
-//! A keyspace made of the chunks of a snapshot.
+//! Rebuilds a keyspace from the chunks of a snapshot.
 //!
-//! Owns the reader of the format that `mod.rs` describes. Invariant: chunks that are damaged, cut short, out of
-//! order or made up are an error, never a panic and never a keyspace that breaks its own invariants.
+//! `mod.rs` describes the format. Invariant: damaged, truncated, reordered or forged chunks give an
+//! error, never a panic or a keyspace that breaks its own invariants.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! A sorted set: members with scores, found by their name and by their rank.
+//! A sorted set value: members with scores, found by name and by rank.
 //!
-//! Owns the order, which is by score and then by member. Members stand once, in a table, in the order in which they came, so
-//! that a walk over them never misses one whose score changes; the ranks name their places there. Invariants: each place has
-//! one rank, with the same score; no score is NaN.
+//! The order is by score, then by member. Each member is stored once, in a table in insertion
+//! order, so a scan never misses a member whose score changes. The rank tree refers to positions in
+//! that table. Invariants: each position has one rank, with the same score; no score is NaN.
 
 use std::cmp::Ordering;
 use std::ops::{Bound, Range};

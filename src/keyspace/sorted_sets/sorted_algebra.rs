@@ -1,7 +1,6 @@
-//! What commands over several sorted sets do: intersection, union, difference.
+//! Computes the intersection, union and difference of sorted sets.
 //!
-//! Owns the combining; what the commands are stands in `command/sorted_sets/sorted_algebra.rs`. Invariant: every key's type is looked at
-//! before anything is answered.
+//! Invariant: the type of every key is checked before anything is returned.
 
 use std::sync::Arc;
 

@@ -1,8 +1,7 @@
-//! What commands on one sorted set do.
+//! Executes the commands of `command/sorted_sets/sorted_set.rs`.
 //!
-//! Owns their half of `apply` and `read`; what the commands are stands in `command/sorted_sets/sorted_set.rs`, how members are kept in
-//! `members.rs`. Invariant: a command that would change nothing does not touch the sorted set, so that one shared with a snapshot
-//! is not copied for it.
+//! `members.rs` stores the members. Invariant: a command that changes nothing does not copy a
+//! sorted set that a snapshot shares.
 
 use std::sync::Arc;
 

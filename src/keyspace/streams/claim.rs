@@ -1,6 +1,7 @@
-//! How pending entries go to another consumer: XCLAIM, XAUTOCLAIM.
+//! Executes XCLAIM and XAUTOCLAIM, which move pending entries to another consumer.
 //!
-//! Owns the conditions under which one does. Invariant: an entry that the stream does not have any more is let go, whoever had it.
+//! Invariant: a pending entry that is no longer in the stream is dropped, whichever consumer had
+//! it.
 
 use std::time::Duration;
 

@@ -1,7 +1,6 @@
-//! Streams as the plain data that `rdb` writes and reads.
+//! Converts streams to and from the plain data of `rdb`, which uses Unix time.
 //!
-//! Owns the way there and back. Instants are told as Unix time there. Invariant: what comes back keeps the rules of `entries.rs`, or is
-//! refused.
+//! Invariant: a restored stream keeps the invariants of `entries.rs`, or is refused.
 
 use std::sync::Arc;
 

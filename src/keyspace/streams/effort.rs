@@ -1,6 +1,6 @@
-//! How much work a command on streams is, told before it is applied.
+//! Estimates the work of stream commands for `cost/effort.rs`.
 //!
-//! Owns the estimates that `cost/effort.rs` asks for. Invariant: as there.
+//! Invariant: the estimate depends only on the command and the state before it.
 
 use bytes::Bytes;
 

@@ -1,8 +1,8 @@
-//! A stream: entries in the order of their IDs, and its consumer groups.
+//! A stream value: entries in the order of their IDs, and consumer groups.
 //!
-//! Owns the entries, in blocks that a snapshot shares until they are written; how a block keeps them stands in `entry_block.rs`, what a
-//! group is in `group.rs`. Invariants: IDs grow from entry to entry, and none is greater than `last`; the first and the last block
-//! have entries.
+//! The entries are in blocks (`entry_block.rs`), which a snapshot shares until they are written.
+//! Invariants: IDs increase, and none is greater than `last`; the first and the last block are not
+//! empty.
 
 use std::ops::Deref;
 use std::sync::Arc;

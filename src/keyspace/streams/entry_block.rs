@@ -1,7 +1,7 @@
-//! Some entries of a stream that follow each other, in as few bytes as possible.
+//! A block of consecutive stream entries, in a compact encoding.
 //!
-//! Owns how entries are written and found in a block. The fields of the first entry stand once, for all that have the same ones. What
-//! makes a stream of blocks stands in `entries.rs`. Invariant: the bytes are what this file has written, or what it has checked.
+//! The field names of the first entry are stored once, for all entries with the same fields.
+//! Invariant: this file has written or checked all of a block's bytes.
 //!
 //! ```text
 //! block    number of fields, those fields, entries

@@ -1,7 +1,8 @@
-//! A consumer group: how far it has read a stream, and which entries its consumers have not acknowledged.
+//! A consumer group: how far it has read a stream, and which entries its consumers have not
+//! acknowledged.
 //!
-//! Owns the pending entries, in the order of their IDs for the group and for each consumer. Does not know the entries themselves.
-//! Invariant: an ID that is pending for the group is so for one of its consumers, and the reverse.
+//! Keeps the pending IDs in order, for the group and for each consumer. Invariant: an ID is pending
+//! for the group exactly if it is pending for one of its consumers.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;

@@ -1,6 +1,7 @@
-//! The streams to which an entry of the log has added something, for whoever waits to read them on this node.
+//! The streams to which a log entry has appended, so that the node can wake their blocked readers.
 //!
-//! Owns the list. Is no part of the state. Invariant: a stream that has a new entry is in it, at least as one of all.
+//! Not part of the state. Invariant: every stream with a new entry is covered, by name or by the
+//! mark for all streams.
 
 use std::collections::BTreeSet;
 

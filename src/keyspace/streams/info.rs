@@ -1,6 +1,6 @@
-//! What XINFO tells of streams, groups and consumers.
+//! Executes XINFO for streams, groups and consumers.
 //!
-//! Owns the names that clients read. Invariant: instants are told as Unix time, and how long ago something was by the replicated clock.
+//! Invariant: instants are reported as Unix time, and ages by the replicated clock.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! How many entries came up to some ID, and how many a group has yet to read.
+//! Estimates how many entries were added up to an ID, and how many a group has yet to read.
 //!
-//! Owns the estimate, which is that of Redis: a number is known only where no removed entry could make it wrong.
-//! Source: Redis 7.2, `streamEstimateDistanceFromFirstEverEntry` and `streamReplyWithCGLag`.
+//! As in Redis, a number is known only if no removed entry could make it wrong. Source: Redis 7.2,
+//! `streamEstimateDistanceFromFirstEverEntry` and `streamReplyWithCGLag`.
 
 use super::entries::Stream;
 use super::group::Group;

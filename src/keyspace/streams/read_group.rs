@@ -1,6 +1,6 @@
-//! How consumers read: XREADGROUP, at once or for those who wait.
+//! Executes XREADGROUP, at once or for blocked clients.
 //!
-//! Owns what is given to whom. Invariant: what one consumer has got, no other one of its group gets by reading on.
+//! Invariant: a new entry is delivered to only one consumer of a group.
 
 use bytes::Bytes;
 

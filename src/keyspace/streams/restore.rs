@@ -1,7 +1,7 @@
-//! A stream made of the items of a snapshot.
+//! Rebuilds a stream from the items of a snapshot, and checks that they are consistent.
 //!
-//! Owns the check that they belong together; their order is described in `snapshot/mod.rs`. Invariant: a stream that is made here keeps the
-//! rules of `entries.rs` and `group.rs`, whatever stood in the snapshot.
+//! `snapshot/mod.rs` describes their order. Invariant: the stream keeps the invariants of
+//! `entries.rs` and `group.rs`, whatever the snapshot contains.
 
 use std::sync::Arc;
 

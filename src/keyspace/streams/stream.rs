@@ -1,8 +1,7 @@
-//! What commands on streams do.
+//! Executes the commands of `command/streams/stream.rs`.
 //!
-//! Owns their half of `apply` and `read`; what the commands are stands in `command/streams/stream.rs`, how entries are kept in `entries.rs`,
-//! and what concerns consumer groups in `stream_group.rs`. Invariant: the ID of a new entry is greater than all before it, whatever
-//! the clocks say.
+//! `entries.rs` stores the entries. Invariant: a new entry's ID is greater than all earlier ones,
+//! whatever the clocks say.
 
 use bytes::Bytes;
 

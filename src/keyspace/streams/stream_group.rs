@@ -1,8 +1,7 @@
-//! What commands on consumer groups do.
+//! Executes the commands of `command/streams/stream_group.rs`.
 //!
-//! Owns their half of `apply` and `read`; what the commands are stands in `command/streams/stream_group.rs`, and what is pending in
-//! `group.rs`. How consumers read stands in `read_group.rs`, how they take over in `claim.rs`, and what XINFO tells in
-//! `info.rs`. Invariant: time is counted by the replicated clock, so that no wall clock that is set makes an entry idle.
+//! Delegates to `read_group.rs`, `claim.rs` and `info.rs`. `group.rs` stores the pending entries.
+//! Invariant: idle times use the replicated clock, so setting a wall clock makes no entry idle.
 
 use std::sync::Arc;
 

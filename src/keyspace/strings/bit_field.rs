@@ -1,7 +1,6 @@
-//! Numbers of any width in the bits of a string.
+//! Reads and writes integers of any width in the bits of a string, with overflow handling.
 //!
-//! Owns how one is read and written, and what becomes of one that does not fit. Does not know keys. Invariant: nothing behind the end
-//! of the string is written, and all of it reads as 0.
+//! Invariant: bits past the end of the string are never written, and read as 0.
 
 use crate::command::Reply;
 use crate::command::bits::{BitField, FieldStep, Overflow};

@@ -1,7 +1,6 @@
-//! What commands on the bits of strings do.
+//! Executes the commands of `command/strings/bits.rs`.
 //!
-//! Owns their half of `apply` and `read`; what the commands are stands in `command/strings/bits.rs`, and how a number lies in bits in
-//! `bit_field.rs`. Invariant: a long string is looked at piece by piece, so that whoever reads can let others run in between.
+//! Invariant: a read processes a long string in pieces, so that other tasks can run in between.
 
 use bytes::Bytes;
 

@@ -1,7 +1,6 @@
-//! What counter commands do.
+//! Executes the commands of `command/strings/counter.rs`.
 //!
-//! Owns the counter half of `apply`; what the commands are stands in `command/strings/counter.rs`. Invariant: a sum that cannot
-//! be given leaves the key as it was.
+//! Invariant: if the sum cannot be computed, the key is unchanged.
 
 use bytes::Bytes;
 

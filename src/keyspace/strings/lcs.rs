@@ -1,7 +1,7 @@
-//! The longest text that two strings have in common, with gaps: LCS.
+//! Computes the longest common subsequence of two strings, for LCS.
 //!
-//! Owns the comparison, which a reader does in steps so that others can run in between. Does not know keys. Invariant: of several
-//! texts of the same length, the one is found that Redis finds.
+//! Works in steps, so that other tasks can run in between. Invariant: of several equally long
+//! results, it finds the one that Redis finds.
 
 use bytes::Bytes;
 

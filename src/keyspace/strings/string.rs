@@ -1,7 +1,6 @@
-//! What string commands do.
+//! Executes the commands of `command/strings/string.rs`.
 //!
-//! Owns the string half of `apply` and `read`; what the commands are stands in `command/strings/string.rs`. Invariant: no value
-//! that it stores is longer than the limit.
+//! Invariant: no stored value exceeds the limit.
 
 use bytes::{Bytes, BytesMut};
 

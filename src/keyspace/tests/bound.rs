@@ -1,7 +1,6 @@
-//! Tests of bound state: what goes with its owner, what stays, and who is told.
+//! Tests of bound state: what is removed with its owner, what stays, and what is reported.
 //!
-//! Owns hand-made histories; random ones against a plain model stand in `bound_model.rs`. Invariant: each test makes its own
-//! keyspace.
+//! `bound_model.rs` has the random histories.
 
 use bytes::Bytes;
 

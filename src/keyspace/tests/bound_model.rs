@@ -1,7 +1,7 @@
-//! Bound state against a plain model: each value with its owners beside it, and an end that looks at everything.
+//! Compares bound state with a simple model that stores the owners beside each value.
 //!
-//! Owns the model and the random histories of several owners, with releases, ends of sessions, expiry and snapshots in
-//! between. Invariant: after every entry the keyspace is what the model is, deadlines and owners included.
+//! The random histories have several owners, releases, session ends, expiry and snapshots. After
+//! every entry the keyspace must equal the model, including deadlines and owners.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,5 @@
-//! The keyspace as the replica of a Redis, and its changes on their way back.
-//!
-//! Owns the promises of `bridge.rs` and `changes.rs`.
+//! Tests of `keyspace/bridge.rs` and `snapshot/changes.rs`: the keyspace as a replica of Redis, and
+//! its changes written back.
 
 use crate::command::bridge::{BridgeMark, Primary};
 use crate::command::{Command, Operation, Reply, Request};

@@ -1,6 +1,6 @@
 //! Claims in the state: owners, epochs, saved states, expiry and size.
 //!
-//! Owns the rules that need no cluster. Invariant: behind each entry, a restored snapshot equals the state.
+//! After each entry, a restored snapshot must equal the state.
 
 use std::time::Duration;
 

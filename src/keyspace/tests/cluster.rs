@@ -1,6 +1,6 @@
 //! The feature level and the shared settings in the state.
 //!
-//! Owns the rules by which commands and configurations change them. Invariant: a snapshot keeps all of it.
+//! Tests how commands and configurations change them, and that a snapshot keeps them.
 
 use crate::command::cluster::{Agreement, Capacity};
 use crate::command::settings::{Setting, Settings};

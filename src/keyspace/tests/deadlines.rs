@@ -1,7 +1,7 @@
-//! Tests of deadlines on two clocks, and of what a read may say about a key whose time has passed.
+//! Tests of deadlines on the two clocks, and of reads of expired keys.
 //!
-//! Owns what `EX` and `EXAT` mean when Unix time is corrected, and the rule that a key which was gone stays gone. Invariant: the
-//! replicated clock moves only by [`Runner::wait`], Unix time also by [`set_unix`].
+//! They cover `EX` and `EXAT` when Unix time is corrected, and that an expired key stays gone. Only
+//! [`Runner::wait`] moves the replicated clock; [`set_unix`] also moves Unix time.
 
 use bytes::Bytes;
 

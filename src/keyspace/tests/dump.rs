@@ -1,6 +1,6 @@
-//! Tests of values in Redis' own format: out of one keyspace and into another, with their deadlines.
+//! Round trips of values and their deadlines through Redis' format.
 //!
-//! Owns round trips; what the bytes mean is tested in `rdb`, and the replies stand in `cluster-tests/scripts/dump.txt`.
+//! `rdb` tests the bytes, and `cluster-tests/scripts/dump.txt` the replies.
 
 use bytes::Bytes;
 

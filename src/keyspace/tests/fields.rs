@@ -1,6 +1,7 @@
 //! Tests of fields that expire: on two clocks, many at once, with owners, and in a snapshot.
 //!
-//! Owns hand-made histories; replies stand in `cluster-tests/scripts/field-expiry.txt`, random histories in `property.rs`.
+//! The replies are in `cluster-tests/scripts/field-expiry.txt`, and random histories in
+//! `property.rs`.
 
 use super::bound::Log;
 use super::deadlines::{read, set_unix};

@@ -1,4 +1,4 @@
-//! Collections with many elements: answers that are put together later, and values that are freed later.
+//! Large collections: replies that are built later, and values that are freed later.
 
 use std::ops::ControlFlow;
 

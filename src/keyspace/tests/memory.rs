@@ -1,6 +1,7 @@
 //! The size of the state, and what its limit refuses.
 //!
-//! Owns the recount, which uses no running count. Invariant: whatever is refused leaves the keys as they were.
+//! The tests recount the size without the running counts. A refused command must leave the keys
+//! unchanged.
 
 use bytes::Bytes;
 use proptest::prelude::*;

@@ -1,6 +1,6 @@
 //! Tests of strings, counters, keys, deadlines and databases against Redis' replies.
 //!
-//! Owns tables of request and reply, as Redis 7 gives them. Invariant: each test makes its own keyspace.
+//! Each test has a table of requests and Redis 7's replies, and its own keyspace.
 
 mod bound;
 mod bound_model;

@@ -1,6 +1,6 @@
-//! Keyspace notifications as a property of any sequence of entries, and beside the state.
+//! Property tests of keyspace notifications, and that they are not part of the state.
 //!
-//! Owns the oracle: what a key holds before and after an entry. Invariant: what fails prints its requests.
+//! The oracle compares a key before and after each entry. A failure prints its requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,6 @@
 //! Properties that hold for any sequence of commands.
 //!
-//! Owns the generator of requests. Invariant: what fails prints its requests.
+//! A failure prints its requests.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! Runs requests against a bare keyspace and shows the replies as text, for the tests of this module.
+//! Runs requests against a bare keyspace and formats the replies as text.
 //!
-//! Owns how a test writes a request (`SET k "a b" EX 10`) and reads a reply (`+OK`, `:1`, `$v`, `nil`, `*[…]`, `-ERR …`).
-//! Does not know RESP. Invariant: time moves only by [`Runner::wait`].
+//! A request looks like `SET k "a b" EX 10`, and a reply like `+OK`, `:1`, `$v`, `nil`, `*[…]` or
+//! `-ERR …`. Only [`Runner::wait`] moves time.
 
 use std::time::Duration;
 

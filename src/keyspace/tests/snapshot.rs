@@ -1,7 +1,7 @@
-//! Tests of the snapshot: what is in it, that it stands still, and that damaged ones are refused.
+//! Tests of the snapshot: its content, its isolation from later writes, and the refusal of damaged
+//! ones.
 //!
-//! Owns hand-made states and damage. Random ones stand in `property.rs`. Invariant: a restored keyspace writes the same
-//! chunks again.
+//! A restored keyspace must write the same chunks again. `property.rs` has random states.
 
 use bytes::Bytes;
 

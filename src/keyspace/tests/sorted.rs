@@ -1,7 +1,7 @@
-//! Tests of sorted sets with owners, and of their members in the hands of clients that have not confirmed them.
+//! Tests of sorted sets with owners, and of popped members that are not confirmed yet.
 //!
-//! Owns hand-made histories. Random ones stand in `bound_model.rs` and `property.rs`, replies in `cluster-tests/scripts`.
-//! Invariant: each test makes its own keyspace.
+//! Random histories are in `bound_model.rs` and `property.rs`, and replies in
+//! `cluster-tests/scripts`.
 
 use super::bound::Log;
 use super::snapshot::{chunks, restore};

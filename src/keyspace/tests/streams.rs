@@ -1,6 +1,7 @@
-//! Tests of streams: their blocks against a plain model, and what sessions, snapshots and clocks do to them.
+//! Tests of streams: their blocks against a simple model, and the effect of sessions, snapshots and
+//! clocks.
 //!
-//! Owns random histories and hand-made ones. Replies stand in `cluster-tests/scripts`. Invariant: each test makes its own keyspace.
+//! The replies are in `cluster-tests/scripts`.
 
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
-//! Tests of MULTI, EXEC and WATCH as the keyspace sees them, and of sessions' serials.
+//! Tests of MULTI, EXEC and WATCH in the keyspace, and of sessions' serials.
 //!
-//! Owns the ways in which a watched key changes. Invariant: a watch is a revision; it never looks at a value.
+//! A watch compares revisions, never values.
 
 use crate::command::{Action, Command, Entry, Operation, Request};
 use crate::ids::{NodeId, Placement, SessionId};

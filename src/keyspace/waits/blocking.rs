@@ -1,8 +1,7 @@
-//! What commands do that may wait, and how waiting clients are served.
+//! Executes the commands of `command/blocking.rs`, and serves blocked clients.
 //!
-//! Owns what a wait takes; who waits, and in which order, stands in `wait.rs`; what is held until a client confirms it in
-//! `unconfirmed.rs`; what the commands are in `command/blocking.rs`. Invariant: a client that is not served has changed
-//! nothing.
+//! `wait.rs` keeps the waiting clients in order, and `unconfirmed.rs` holds popped elements until
+//! they are confirmed. Invariant: a client that is not served has changed nothing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

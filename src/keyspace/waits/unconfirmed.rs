@@ -1,8 +1,7 @@
-//! Elements that clients have taken by a blocking pop and not confirmed yet.
+//! Elements from blocking pops that their clients have not confirmed yet.
 //!
-//! Owns what is held for which wait, and how it goes back to its list or sorted set when the client or its session ends first.
-//! Who takes elements, and when, stands in `blocking.rs`. Invariant: what is held belongs to a session that is open, so that its end
-//! gives it back.
+//! If the client or its session ends first, they return to their list or sorted set. Invariant:
+//! held elements belong to an open session, so its end returns them.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

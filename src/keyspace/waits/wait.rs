@@ -1,9 +1,8 @@
-//! Clients that wait for an element of a list or a sorted set, or as consumers of a stream (`BLPOP`, `BZPOPMIN`, `XREADGROUP`), over the whole
-//! cluster.
+//! The blocked clients of the whole cluster (`BLPOP`, `BZPOPMIN`, `XREADGROUP`).
 //!
-//! Owns who waits for which keys, in which order they came, and which of these have come to be since they were last looked
-//! at. What a wait takes when it is served stands in `blocking.rs`. Invariants: a wait stands in the queue of each of its
-//! keys, and nowhere else; nobody waits for what is there and is not ready.
+//! Keeps a queue of waits for each key, and the keys that have become ready since the last check.
+//! `blocking.rs` serves them. Invariants: a wait is in the queue of each of its keys and in no
+//! other; an awaited key that has data is marked ready.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

@@ -1,7 +1,6 @@
-//! Tests of membership: real gossip over a wire in memory, with a paused clock.
+//! Tests of membership: real gossip over a network in memory, with a paused clock.
 //!
-//! Owns the wire and the nodes that the tests are played with. Does not test the transport; `tests/membership.rs` plays the
-//! same over real QUIC. Invariant: no test waits for real time.
+//! The integration test `tests/membership.rs` runs the same over real QUIC.
 
 use std::sync::Weak;
 

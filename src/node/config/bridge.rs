@@ -1,6 +1,6 @@
-//! The table `[bridge]`: the Redis from which a deployment moves, or to which it goes back.
+//! The `[bridge]` table: the Redis from which a deployment migrates, or to which it returns.
 //!
-//! Owns the keys. The room `bridge` acts on them. Invariant: the URL, which may hold a password, is shown in no log.
+//! The `bridge` module uses it. Invariant: the URL may hold a password, so it is never logged.
 
 use std::fmt;
 use std::path::PathBuf;

@@ -1,6 +1,6 @@
 //! Why a configuration cannot be used.
 //!
-//! Owns the texts. Invariant: one line each, which names the key, its value and what it may be.
+//! Invariant: each text is one line that names the key, its value and the allowed values.
 
 use std::fmt;
 

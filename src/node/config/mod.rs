@@ -1,7 +1,8 @@
-//! What a node is told before it starts: the sum of the rooms' settings, in the shape of the TOML file.
+//! A node's configuration: the settings of all modules, in the shape of the TOML file.
 //!
-//! Owns the reading of the file. Each table of a room belongs to that room. Invariant: what [`File::from_toml`] gives out
-//! holds every relation that [`File::check`] knows; `config/node.toml` explains each key and equals the defaults, by a test.
+//! Reads the file. Each module defines its own table. Invariants: the result of [`File::from_toml`]
+//! passes [`File::check`]; `config/node.toml` explains each key, and a test compares it with the
+//! defaults.
 
 mod bridge;
 mod error;

@@ -1,7 +1,6 @@
-//! What somebody must know to pass a port of the node.
+//! The password of one of the node's ports: its file and its comparison.
 //!
-//! Owns the comparison and the file that holds it. Does not ask anybody. Invariant: it is shown nowhere, and how long a comparison
-//! takes does not tell where two texts differ.
+//! Invariants: it is never shown; the time of a comparison does not reveal where two texts differ.
 
 use std::fmt;
 use std::io;

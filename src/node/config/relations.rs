@@ -1,6 +1,6 @@
-//! The relations between keys that no single key can see.
+//! Checks the relations between keys, also across modules.
 //!
-//! Owns what must hold between rooms. Changes nothing. Invariant: each refusal names both keys and both values.
+//! Invariant: each refusal names both keys and both values.
 
 use bytesize::ByteSize;
 

@@ -1,7 +1,6 @@
-//! The tables that belong to no single room: `[cluster]` and `[node]`.
+//! The tables that belong to no single module: `[cluster]` and `[node]`.
 //!
-//! Owns their keys and defaults. Does not hold relations between them. Invariant: what the cluster's log decides is in
-//! [`ClusterConfig::shared`].
+//! Invariant: every setting that the cluster's log decides is in [`ClusterConfig::shared`].
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

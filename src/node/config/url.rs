@@ -1,7 +1,7 @@
-//! The one setting of a fleet, equal on every machine.
+//! The URL of a fleet: one setting that is equal on every machine.
 //!
-//! Owns its text form and the keys that it sets. `rendezvous` finds the node's own address. Invariant: neither an error nor `Debug`
-//! shows the secret, wherever in the text it stands.
+//! Defines its syntax and the keys that it sets. `rendezvous` finds the node's own address.
+//! Invariant: neither an error nor `Debug` shows the secret, wherever it is in the text.
 
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};

@@ -1,7 +1,7 @@
-//! What a node tells the fleet about itself by gossip, beside its address and its state.
+//! The facts that a node gossips to the fleet, other than its address and state.
 //!
-//! Owns the names and the text of these facts, and passes those of others on to consensus. Invariant: a node that does not tell
-//! `disk` is of release 0.2.0.
+//! Passes other nodes' facts on to consensus. Invariant: a node without the fact `disk` runs
+//! release 0.2.0.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! When a node that is in no cluster may found one.
+//! Decides when a node without a cluster may bootstrap one, and runs the loop that keeps a node in
+//! a cluster.
 //!
-//! Owns the conditions, and the loop that keeps a node in a cluster. `consensus` gathers the promises. Invariant: a node founds only when
-//! every seed has answered or has long been silent, none of the nodes that it knows of is in a cluster, and members that it does not
-//! know of have had the time to call.
+//! `consensus` gathers the promises. Invariant: a node bootstraps only when every seed has answered
+//! or has long been silent, no known node is in a cluster, and unknown members have had time to
+//! call.
 
 use std::cmp::Reverse;
 use std::time::Duration;

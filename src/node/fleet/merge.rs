@@ -1,9 +1,11 @@
-//! Carries the keys of a cluster that has yielded into the one that goes on, and saves those that conflict.
+//! Carries the keys of a cluster that has yielded into the surviving cluster, and saves conflicting
+//! keys to a file.
 //!
-//! Owns which node does that, and the file. Bound state comes back by itself, with each node's new session. Invariant: each key that
-//! changed in the cluster that has yielded is afterwards in the state or in the file, unless the log says otherwise.
+//! Bound state returns by itself, with each node's new session. Invariant: each key that changed in
+//! the yielding cluster ends up in the state or in the file, unless the log says otherwise.
 //!
-//! Each node that has yielded gossips `<formation> <applied index> open|done`. The one that had applied most carries the keys.
+//! Each node that has yielded gossips `<formation> <applied index> open|done`. The one with the
+//! highest index carries the keys.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};

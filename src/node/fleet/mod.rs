@@ -1,7 +1,8 @@
-//! A node among those of other machines: its seeds, founding a cluster, what is wrong with the network, and the keys of a healed split.
+//! A node in a fleet of machines: seeds, bootstrap, network problems, and merging keys after a
+//! split.
 //!
-//! Owns the state that these share, and what a node asks of its machine. `consensus` decides who yields. Invariant: nothing here
-//! changes who votes.
+//! Holds their shared state, and the node's interface to its machine. `consensus` decides which
+//! side yields. Invariant: nothing here changes the voters.
 
 mod facts;
 mod founding;

@@ -1,7 +1,7 @@
-//! What is wrong between this node and the others, with the likely cause: silent seeds, blocked links, splits.
+//! Reports network problems with their likely cause: silent seeds, blocked links, splits.
 //!
-//! Owns the words, and how often they are logged. Changes nothing. Invariant: a problem is named with its address within 15 s, and only
-//! once it has lasted.
+//! Limits how often they are logged. Invariant: a problem is reported with its address within 15 s,
+//! but only after it has persisted.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

@@ -1,7 +1,7 @@
-//! Calls on the seeds for as long as a node lives, so that it meets every cluster that stands behind one.
+//! Dials the seeds while the node runs, so that it meets every cluster behind one of them.
 //!
-//! Owns what each address has answered. The other processes of the machine, and nodes that call here, count like seeds. Invariant: an
-//! address that gossip does not show alive is dialled again and again.
+//! Records each address's answer. The machine's other processes, and nodes that dial this one,
+//! count as seeds. Invariant: an address that gossip does not show alive is dialled repeatedly.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

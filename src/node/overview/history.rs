@@ -1,4 +1,4 @@
-//! What has happened in the cluster of late: leaders, nodes that came and went, and changes of the votes.
+//! The cluster's recent events: leader changes, joins, leaves and changes of voters.
 //!
 //! Owns the events that a node keeps, and how the histories of several nodes become one. Does not watch anything: others note what they see.
 //! Invariant: it is bounded, and the oldest go first; an event that several nodes saw is in the common history once.

@@ -1,11 +1,11 @@
-//! What every node tells of itself, gathered by any of them: for a page that shows the whole cluster.
+//! Gathers a report from every node, for the page that shows the whole cluster.
 //!
 //! ```text
 //! page ──► Node::reports ──► one request to each node ──► its Report
 //! ```
 //!
-//! Owns the questions and their answers. Does not keep figures of others: a node that nobody asks does nothing. Invariant: an answer is
-//! bounded in size and in time; a node that does not give one is named all the same.
+//! Nothing is cached, so a node does no work until it is asked. Invariants: an answer is bounded in
+//! size and time; a node that does not answer is still listed.
 
 mod history;
 mod moves;

@@ -1,4 +1,4 @@
-//! What a node notes in its history, and in which words.
+//! Turns what a node observes into lines of its history.
 //!
 //! Owns the step from what the node sees to a line for people. Invariant: nodes that see the same event give it the same `about`, by
 //! which their histories are merged.

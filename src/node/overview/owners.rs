@@ -1,6 +1,6 @@
-//! With whom keys go, by the names of nodes.
+//! Gives the owners of bound keys as node names.
 //!
-//! Owns the step from sessions to names. What is bound is decided in `keyspace`. Invariant: it reads this node's state alone.
+//! Invariant: it reads only this node's state.
 
 use std::collections::BTreeMap;
 

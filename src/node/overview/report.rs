@@ -1,7 +1,7 @@
-//! What a node says of itself when another one asks.
+//! The report that a node gives about itself when another node asks.
 //!
-//! Owns the JSON shape, which nodes of other versions read: fields are added, never renamed. Invariant: its size does not grow with the
-//! cluster, but for links that are in trouble.
+//! Other versions read this JSON, so fields are added but never renamed. Invariant: its size does
+//! not grow with the cluster, except for links with problems.
 
 use serde::Serialize;
 

@@ -1,6 +1,5 @@
-//! State that goes with its writer, on whole nodes: gone on all when the writer is cut off, back when it wakes.
-//!
-//! Owns the scenarios that need several nodes. Invariant: every wait has a deadline.
+//! Bound state on whole nodes: it disappears everywhere when its writer is cut off, and returns
+//! when the writer does.
 
 use std::time::Duration;
 

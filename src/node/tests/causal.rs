@@ -1,7 +1,7 @@
-//! What a subscriber finds in its node's state when a message comes.
+//! What a subscriber finds in its node's state when a message arrives.
 //!
-//! Owns a cluster in which messages are faster than the log. Invariant: the publisher writes before it publishes, and its
-//! subscriber reads without asking anybody.
+//! In this cluster, messages are faster than the log. The publisher writes and then publishes, and
+//! the subscriber reads locally.
 
 use bytes::Bytes;
 use tokio::time::timeout;

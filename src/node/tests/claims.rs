@@ -1,6 +1,4 @@
-//! Claims on whole nodes: cuts, dropped claims, a recovery.
-//!
-//! Owns the scenarios that need several nodes. Invariant: every wait has a deadline.
+//! Claims on whole nodes: partitions, dropped claims, a recovery.
 
 use bytes::Bytes;
 use futures_util::FutureExt;

@@ -1,7 +1,7 @@
 //! Nodes whose wall clocks jump or were always wrong.
 //!
-//! Owns the scenarios; each drives whole nodes on a simulated network. Invariant: a deadline passes when its time has gone by,
-//! whoever leads and whatever its clock says.
+//! A deadline must pass when its time has elapsed, whichever node leads and whatever its wall clock
+//! says.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};

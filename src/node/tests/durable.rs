@@ -1,6 +1,6 @@
 //! Nodes with a simulated disk: power cuts, restarts, other addresses, damage, full disks.
 //!
-//! Owns the scenarios; each drives whole nodes. Invariant: every acknowledged write is there after every restart.
+//! Every acknowledged write must survive every restart.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,6 +1,5 @@
-//! Jobs that a worker takes by a blocking pop, while its process is cut off, leaves, or the worker goes away.
-//!
-//! Owns what becomes of them over several nodes. Invariant: every wait has a deadline.
+//! Jobs that a worker takes by a blocking pop, when its process is cut off or leaves, or the worker
+//! ends.
 
 use std::future::pending;
 use std::time::Duration;

@@ -1,6 +1,6 @@
 //! Messages of scripts and transactions, at subscribers on all nodes.
 //!
-//! Owns clusters in which the log and the links between nodes differ in speed. Invariant: every wait has a deadline.
+//! In these clusters, the log and the peer streams differ in speed.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
 //! Whole nodes on an in-memory network under a paused clock.
 //!
-//! Owns the scenarios that need every room. Invariant: every wait has a deadline.
+//! These scenarios need all modules together. Every wait has a deadline.
 
 pub(super) mod bound;
 mod causal;

@@ -1,6 +1,6 @@
 //! Random reads of one state, on a clock that stands still.
 //!
-//! Owns the ways in which clients draw. Invariant: nothing is written between two draws.
+//! Nothing is written between two draws.
 
 use std::collections::BTreeSet;
 

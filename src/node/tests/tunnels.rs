@@ -1,6 +1,4 @@
-//! Byte streams on whole nodes: many at once, a reader that stalls, a node that goes.
-//!
-//! Owns the scenarios that need several nodes. Invariant: every wait has a deadline.
+//! Byte streams on whole nodes: many at once, a stalled reader, a node that dies.
 
 use std::io::ErrorKind;
 

@@ -1,7 +1,7 @@
-//! Rows that were read before, so that they are not read again.
+//! Caches parsed rows, so that an unchanged row is not parsed again.
 //!
-//! Owns the parsed form of the hash's values. Does not ask for them. Invariant: a row is taken from here only for the very
-//! piece of memory it was read from, which this keeps and nobody can change.
+//! Invariant: a cached row is used only for the exact buffer that it was parsed from. The cache
+//! keeps that immutable buffer alive.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! The driver over the cluster: rows that go with their process, found in the memory of this node.
+//! The driver over the cluster: rows are bound to their process, and read from this node's memory.
 //!
-//! Owns which commands a driver's calls are, and which of them may be given twice. Does not start a node or let it leave.
-//! Invariant: every row that this writes is bound to the node's session, so that it is gone in one step when the process is.
+//! Maps a driver's calls to commands, and knows which are safe to repeat. Invariant: every row is
+//! bound to the node's session, so a dead process's rows disappear in one step.
 
 use std::collections::BTreeMap;
 use std::fmt;

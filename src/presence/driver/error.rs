@@ -1,7 +1,6 @@
-//! Why a driver did not do what it was asked.
+//! Why a driver call failed: a bad listing, a bad query, or an error of the presence.
 //!
-//! Owns what can be wrong with listings and with questions about them. What can go wrong on the way is the presence's error.
-//! Invariant: [`Error::effect_is_none`] says whether a write surely did nothing.
+//! Invariant: [`Error::effect_is_none`] says whether a write certainly had no effect.
 
 use crate::presence;
 

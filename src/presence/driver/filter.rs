@@ -1,7 +1,8 @@
-//! Which rows are wanted, and in which order: what the published drivers decide in JavaScript.
+//! Filters and sorts rows as the published JavaScript drivers do.
 //!
-//! Owns the comparison of values as JavaScript compares them (`===`, `<`, `>`), the fall-through to metadata, and the
-//! defaults of fields that a row lacks. Pure. Invariant: no row, condition or order can make it panic, whatever types are mixed.
+//! Implements JavaScript's `===`, `<` and `>`, the fall-through to metadata, and the defaults of
+//! missing fields. Pure. Invariant: no row, condition or order causes a panic, whatever types are
+//! mixed.
 
 use std::cmp::Ordering;
 

@@ -1,6 +1,6 @@
-//! The driver of one process: rows in its memory.
+//! The driver of a single process, with its rows in memory.
 //!
-//! Owns the table. Does not know a network. Invariant: rows are found in the order in which they were first written.
+//! Invariant: rows are returned in the order of their first write.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

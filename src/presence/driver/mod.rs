@@ -1,8 +1,8 @@
-//! Matchmaking: where the rooms of a game are listed, and found.
+//! The matchmaking driver, which lists and finds game rooms.
 //!
-//! Owns what a driver is, and the rows that it keeps: a hash `roomcaches` from room to JSON text, as Colyseus lays it out in
-//! Redis. Does not know rooms or clients. Invariant: of two processes that insert the same room, exactly one is told that
-//! the room is its own.
+//! The rows are in the hash `roomcaches`, from room id to JSON text, as Colyseus stores them in
+//! Redis. Invariant: if two processes insert the same room, exactly one is told that it owns the
+//! room.
 
 mod cache;
 mod cluster;

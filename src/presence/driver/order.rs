@@ -1,7 +1,7 @@
-//! The order of one driver's calls, for callers that do not await one before they make the next.
+//! Orders one driver's calls, for callers that do not await each call before the next.
 //!
-//! Owns which writes are under way. Does not hold any of them up. Invariant: a read waits for the writes that began before
-//! it, and a write that is tried again knows of a newer one of the same room.
+//! Tracks the pending writes without delaying them. Invariants: a read waits for the writes that
+//! began before it; a retried write knows about a newer write of the same room.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,6 @@
-//! The driver over a Redis, as the published one for Node.js: both can share its rows.
+//! The driver over a Redis. It can share rows with the published Node.js driver.
 //!
-//! Owns which commands a driver's calls are there. Does not connect: a presence does. Invariant: nothing is kept here, so that
-//! whatever another program writes is seen.
+//! Uses a presence's connection. Invariant: nothing is cached, so other programs' writes are seen.
 //! Source: `@colyseus/redis-driver` 0.18.
 
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
-//! A listing of a room as it is kept: the JSON text that Colyseus writes, and what of it can be compared.
+//! A room's listing: the JSON text that Colyseus writes, and its comparable fields.
 //!
-//! Owns the reading of that text and its careful change. Does not judge conditions. Invariant: the text of a row is the
-//! text that was given, byte by byte, so that fields nobody here knows survive.
+//! Parses and edits that text. Invariant: a row keeps its given text byte for byte, so unknown
+//! fields survive.
 
 use std::fmt;
 use std::sync::Arc;

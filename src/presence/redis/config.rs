@@ -1,7 +1,6 @@
-//! Where a Redis is, and how patient a presence is with it.
+//! The address and timeouts of a Redis, and the `redis` crate's clients for them.
 //!
-//! Owns the settings and what they make of the `redis` crate's clients. Does not connect. Invariant: what is wrong with a setting
-//! is found when it is opened, and a password is never shown.
+//! Invariants: a bad setting is reported when the presence is opened; a password is never shown.
 
 use std::fmt;
 use std::time::Duration;

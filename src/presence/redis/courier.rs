@@ -1,8 +1,7 @@
-//! The connection that messages come by, made anew when it is broken, with all its topics.
+//! The pub/sub connection to Redis, which reconnects and subscribes again.
 //!
-//! Owns which topics are subscribed to at the server. Does not hand messages to listeners: `pubsub` does, within this process.
-//! Invariant: after a connection broke, every topic is subscribed to again, and every listener is told that messages may be
-//! missing, before any that come by the new one.
+//! `pubsub` delivers the messages within this process. Invariant: after a break, every topic is
+//! subscribed to again, and every listener hears of the possible loss before any new message.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

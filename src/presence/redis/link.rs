@@ -1,7 +1,7 @@
-//! The connection that commands go over, made anew when it is broken.
+//! The command connection to Redis, which reconnects after a break.
 //!
-//! Owns when a connection is made and given up. Does not try commands again. Invariant: commands that are sent one after the other
-//! are done in that order, as long as the connection lives.
+//! Does not retry commands. Invariant: on one connection, commands run in the order in which they
+//! were sent.
 
 use std::time::Duration;
 

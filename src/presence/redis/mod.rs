@@ -1,7 +1,8 @@
 //! A presence against a Redis server, or a Redis Cluster.
 //!
-//! Owns how calls survive a connection that breaks. Connections are in `link` (commands) and `courier` (messages). Does not know
-//! nodes. Invariant: what may have been done is done again only if it leaves the same behind.
+//! Decides which calls are retried after a break. `link` has the connection for commands, and
+//! `courier` the one for messages. Invariant: a call with an unknown outcome is retried only if it
+//! is idempotent.
 
 mod config;
 mod courier;

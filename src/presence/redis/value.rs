@@ -1,7 +1,6 @@
-//! Replies of a Redis server as replies of ours, and ours asked of it.
+//! Converts between the `redis` crate's values and commands and this crate's.
 //!
-//! Owns the step between the `redis` crate's values and commands and this crate's. Pure. Invariant: a refusal keeps the server's
-//! text, code word first.
+//! Pure. Invariant: an error keeps the server's text, with its code word first.
 
 use bytes::Bytes;
 use redis::{Cmd, ErrorKind, Pipeline, RedisError, ServerError, Value};

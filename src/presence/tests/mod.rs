@@ -1,7 +1,6 @@
-//! What can be tested of a presence without other processes.
+//! Tests of [`LocalPresence`] and of a presence over a single node.
 //!
-//! Owns scenarios on [`LocalPresence`] and on a node that is alone; the replies of all calls are compared by the conformance
-//! suite. Invariant: every wait has a deadline.
+//! The conformance suite compares the replies of all calls.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

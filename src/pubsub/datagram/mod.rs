@@ -1,12 +1,12 @@
-//! Unreliable messages: one QUIC datagram each, for what the next message replaces.
+//! Unreliable messages: one QUIC datagram each, for data that the next message replaces.
 //!
 //! ```text
 //! publish_unreliable ──► listeners of this node
 //!           └──► numbered for each peer ──► datagram ~~ may be lost ~~► track: newer than all before? ──► listeners there
 //! ```
 //!
-//! Owns their way from publisher to listener. Does not repeat, and tells nobody of losses but by counting them. Invariant: of one
-//! publisher's messages to one channel, no older one is delivered after a newer one.
+//! Nothing is sent again, and losses are only counted. Invariant: for one publisher and channel, no
+//! older message is delivered after a newer one.
 
 mod track;
 mod wire;

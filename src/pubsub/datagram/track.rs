@@ -1,8 +1,8 @@
-//! The order of one publisher's unreliable messages. Pure: it receives none.
+//! Tracks the order of one publisher's unreliable messages. Pure.
 //!
-//! Owns which message is newer than all of its channel that came before, and the counts of those that never came or came too
-//! late. Does not deliver. Invariants: of one publisher's messages to one channel, only ever newer ones pass; what is
-//! remembered of channels is bounded, and forgetting one lets no older message pass.
+//! Passes a message if it is the newest of its channel, and counts missing and late ones.
+//! Invariants: only newer messages pass; the table of channels is bounded, and forgetting a channel
+//! lets no older message pass.
 
 use std::collections::BTreeMap;
 

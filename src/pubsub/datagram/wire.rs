@@ -4,8 +4,7 @@
 //! generation u64 | peer stream u64 | number u64 | position u64 | kind u8 | channel length u16 | channel | payload      big-endian
 //! ```
 //!
-//! Owns them. Does not send them. Invariant: no bytes from a peer make decoding panic, and what is decoded shares the
-//! datagram's memory.
+//! Invariants: no bytes from a peer cause a panic; a decoded message shares the datagram's memory.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

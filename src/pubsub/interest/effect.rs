@@ -1,7 +1,8 @@
-//! What prunes and grafts come to: frames on the streams, subscriptions that wait, and the news that something may be missing.
+//! Carries out the interest table's actions: sends frames, resolves waiting subscriptions, and
+//! reports possible losses.
 //!
-//! Owns the step from the interest table's actions to the rest of the tables. Does not decide. Invariant: what must not be
-//! missing on a stream, a graft or its acknowledgement, is put on it or breaks it.
+//! Invariant: a graft or its acknowledgement is either queued on its stream, or the stream is
+//! broken.
 
 use std::sync::Arc;
 

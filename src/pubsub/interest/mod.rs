@@ -1,7 +1,9 @@
-//! Which peers need not be sent what, and how that changes without losing anything. Pure: it sends nothing and has no clock.
+//! Tracks which peers do not need which channels, without losing messages when that changes. Pure:
+//! no I/O and no clock.
 //!
-//! Owns both roles: what peers have pruned here, and what this node has pruned at publishers. Invariant: a message published
-//! after a subscribe has resolved reaches the subscriber, unless a stream broke, and then the subscriber is told.
+//! Has both sides: what peers have pruned here, and what this node has pruned at publishers.
+//! Invariant: a message published after a subscribe has resolved reaches the subscriber, or the
+//! subscriber is told that a stream broke.
 //!
 //! ```text
 //!  publisher                                                      listener
@@ -12,15 +14,20 @@
 //!  forgets the prune ──────── Grafted id ─────────────────────►   the note goes, the subscribe resolves
 //! ```
 //!
-//! Why it holds: (1) What a publisher withholds from a peer is always among what that peer has noted about it: the note is made
-//! before the prune is said, no prune is said of a name while a graft of it is under way, and a note goes only with the
-//! acknowledgement, or with a newer stream. (2) A publisher forgets a peer's prunes when a stream to it ends and before one begins, so
-//! that a newer stream withholds nothing. (3) The acknowledgement goes by the peer stream, so what is published behind it comes behind it.
-//! (4) A note about a publisher whose stream has broken stays until there is a newer one: who subscribes meanwhile is not held
-//! up, but is told at once that the link is broken, and again when it is back, for nobody knows what was withheld between.
+//! Why it holds:
+//! 1. A peer has a note of everything that a publisher withholds from it. It makes the note before
+//!    it sends the prune, and never prunes a name while a graft of it is pending. It removes a note
+//!    only on the acknowledgement, or on a newer stream.
+//! 2. A publisher forgets a peer's prunes when a stream to it ends and before one begins, so a
+//!    newer stream withholds nothing.
+//! 3. The acknowledgement travels on the peer stream, so later messages arrive after it.
+//! 4. A note about a publisher whose stream broke stays until there is a newer stream. A client
+//!    that subscribes meanwhile is not delayed. It is told at once that the link is broken, and
+//!    again when it is back, because the withheld messages are unknown.
 //!
-//! Forgetting is safe on the publisher's side only (it floods), so it forgets whatever it has no room for; a listener without room
-//! prunes nothing until grafts that nobody waits for have made room.
+//! Only the publisher may forget safely, because it then sends everything. So a publisher forgets
+//! whatever does not fit. A subscribing node with a full table prunes nothing until background
+//! grafts have freed space.
 
 pub(super) mod effect;
 mod noted;

@@ -1,7 +1,7 @@
-//! The listener's role: what this node has pruned at which publisher, and the grafts under way.
+//! The subscriber's side: what this node has pruned at which publisher, and its pending grafts.
 //!
-//! Owns the notes and who waits for them. Does not know what publishers withhold. Invariant: a note goes only when its
-//! publisher surely withholds that channel no more: with the acknowledgement of a graft, a newer stream, or its end.
+//! Invariant: a note is removed only when its publisher certainly no longer withholds the channel:
+//! on a graft's acknowledgement, on a newer stream, or when the publisher ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;

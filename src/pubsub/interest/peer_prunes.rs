@@ -1,7 +1,7 @@
-//! The publisher's role: which peers have pruned which channel.
+//! The publisher's side: a bounded table of which peers have pruned which channel.
 //!
-//! Owns that table and its bound. Does not know why they did. Invariant: what does not fit is forgotten, least used first,
-//! and a peer whose prune is forgotten is sent everything.
+//! Invariant: when it is full, the least used prune is forgotten, and that peer gets the channel's
+//! messages again.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
-//! How often a message came that nobody here wanted, by its publisher and channel.
+//! Counts unwanted messages by publisher and channel, in a fixed table of hashes.
 //!
-//! Owns a table of fixed size. Does not remember names, only their hashes. Invariant: a count is never too low by more than what
-//! was forgotten for rarer channels; it may be another channel's, which costs at most a prune that comes early.
+//! Invariant: a count is too low by at most what was forgotten for rarer channels. It may belong to
+//! another channel, which at worst causes an early prune.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 

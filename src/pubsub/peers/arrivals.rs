@@ -1,8 +1,8 @@
-//! The streams by which peers' messages come in. Pure: it reads none.
+//! Tracks the incoming streams of peers. Pure.
 //!
-//! Owns which stream of a publisher is the valid one, and the count of missing messages. Does not know what is in a message.
-//! Invariant: of one publisher's streams only the newest is heard, and on it numbers only grow; so nothing comes twice and
-//! nothing out of order.
+//! Knows each publisher's current stream, and counts missing messages. Invariant: only a
+//! publisher's newest stream is accepted, and its numbers only grow, so no message arrives twice or
+//! out of order.
 
 use std::collections::BTreeMap;
 

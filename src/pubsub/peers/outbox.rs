@@ -1,7 +1,7 @@
-//! What waits for one stream: messages with their numbers, and control frames between them.
+//! The bounded send queue of one stream: numbered messages, with control frames between them.
 //!
-//! Owns the bound and the numbering. Does not send. Invariant: every message that was pushed has a number, whether it was
-//! kept or dropped, so that its receiver can tell how many are missing.
+//! Invariant: every pushed message gets a number, even if it is dropped, so the receiver can count
+//! the losses.
 
 use std::collections::VecDeque;
 

@@ -1,11 +1,12 @@
-//! This node's peer stream to one peer: a stream that is opened again whenever it breaks, until the peer is unlinked.
+//! This node's peer stream to one peer. Whenever its QUIC stream breaks, it opens another, until
+//! the peer is unlinked.
 //!
 //! ```text
 //! link ──► Dialling ──hello sent──► Up ──broken──► pause ──► Dialling …          unlink or stop: end
 //! ```
 //!
-//! Owns the task that writes one peer's outbox. Does not decide what goes in. Invariant: one stream at a time, one writer, so
-//! that what arrives is in order; what was on a stream that broke is never sent again.
+//! One task writes the peer's outbox. Invariants: there is one QUIC stream and one writer at a
+//! time, so messages arrive in order; messages on a broken stream are never sent again.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,7 +1,8 @@
-//! The other end of peers' peer streams: reads what they publish, and answers what they ask.
+//! The receiving end of a peer stream: one task that reads the peer's messages and answers its
+//! queries.
 //!
-//! Owns the task of one incoming stream. Does not open streams, and does not know the answers: those are in `queries/answer.rs`. Invariant: reading never waits for answering, so a peer
-//! that reads no answers cannot hold up its own messages, and answers it does not read are bounded.
+//! `queries/answer.rs` computes the answers. Invariant: reading never waits for answering. A peer
+//! that reads no answers cannot delay its own messages, and its unread answers are bounded.
 
 use std::sync::Arc;
 use std::time::Duration;

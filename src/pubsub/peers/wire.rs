@@ -6,8 +6,8 @@
 //! request, reply   0x02 and 0x03, see `requests/frame.rs`
 //! ```
 //!
-//! Owns their bytes. Does not send them. A message's frame is the same for every peer, so it is encoded once; its sequence
-//! number in a peer stream comes by the [`Control::Run`] before it. Invariant: no bytes from a peer make decoding panic, and a decoded
+//! A message's frame is the same for every peer, so it is encoded once. Its sequence number comes
+//! from the preceding [`Control::Run`]. Invariants: no bytes from a peer cause a panic; a decoded
 //! message shares its frame's memory.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};

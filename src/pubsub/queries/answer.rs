@@ -1,7 +1,8 @@
-//! Answers to questions about the subscribers of this node.
+//! Answers queries about this node's subscribers.
 //!
-//! Owns how a long answer is made without holding up messages. Does not send it. Invariant: the lock of the tables is held
-//! for a bounded number of names at a time, and a name that somebody listens to all the while is in the answer.
+//! Builds a long answer in steps, so that it does not delay messages. Invariants: the lock is held
+//! for a bounded number of names at a time; a name that has a subscriber throughout is in the
+//! answer.
 
 use bytes::Bytes;
 

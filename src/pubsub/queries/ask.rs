@@ -1,7 +1,7 @@
-//! Questions to the whole cluster, and the request for a member's peer stream.
+//! Sends a query to all nodes and waits for the answers. Also asks a member to open its peer
+//! stream.
 //!
-//! Owns the waiting for peers' answers. Does not answer peers. Invariant: no question outlives its deadline, and one that
-//! is dropped leaves nothing behind.
+//! Invariant: no query outlives its deadline, and a dropped one leaves nothing behind.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

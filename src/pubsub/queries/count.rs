@@ -1,6 +1,6 @@
-//! The wait for the counts of a run: messages to one channel that were published together.
+//! Waits for the receiver counts of a run: messages that were published together to one channel.
 //!
-//! Owns its deadline; `tally.rs` adds the answers up. Invariant: a wait that is dropped leaves nothing behind.
+//! `tally.rs` adds up the answers. Invariant: a dropped wait leaves nothing behind.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
-//! Answers that several peers give to one question. Pure: time is the caller's.
+//! Collects several peers' answers to one query. Pure: the caller keeps time.
 //!
-//! Owns who has still to answer and what has come so far. Invariant: every question ends exactly once: when the last peer has
-//! answered or is lost, or when its asker gives up.
+//! Invariant: every query ends exactly once, when the last peer has answered or is lost, or when
+//! the caller gives up.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! Whether anybody got a message, or would: a count, and whether it is all of it.
+//! A count of receivers, and whether that count is complete.
 //!
-//! Owns the difference between nobody and nobody heard of. Invariant: a count is called whole only when every peer that there is
-//! has answered, so that a peer which stalls, or whose link is broken, is never taken for one without listeners.
+//! Tells "no subscribers" apart from "a peer did not answer". Invariant: a count is complete only
+//! if every peer has answered.
 
 use std::sync::Arc;
 

@@ -1,7 +1,7 @@
 //! How many subscriptions each message of a run has reached so far. Pure.
 //!
-//! Owns the sums. The messages of a run share one id, and a peer answers them in their order. Invariant: a peer adds to each
-//! message once at most.
+//! The messages of a run share one id, and a peer answers them in order. Invariant: a peer adds to
+//! each message's count at most once.
 
 use std::ops::Range;
 

@@ -1,4 +1,4 @@
-//! The requests of this node that wait for a reply: whom each is sent to, and how it ends. Pure: it sends nothing.
+//! This node's pending requests: where each is sent, and how it ends. Pure.
 //!
 //! ```text
 //! Asked ──► Here ──none here──► (route) ──► Sent ──reply, refusal, end of the link──► End
@@ -8,9 +8,9 @@
 //!                           └──► …
 //! ```
 //!
-//! Owns what is known of the peers' responders, and the limits of what waits. Does not know time. Invariants: every request
-//! ends exactly once; it is handed to one place at a time, and to the next only when the last said that it has nobody; it ends
-//! with "no responders" only when every place has said so.
+//! Keeps what is known about peers' responders, and limits the pending requests. Invariants: every
+//! request ends exactly once; it goes to one node at a time, and to the next only after the last
+//! has reported no responder; it ends with "no responders" only after every node has said so.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,7 +1,7 @@
-//! Why a request has no reply, by what its caller can do about it.
+//! Why a request has no reply, by what the caller can do about it.
 //!
-//! Owns that one error. Does not log. Invariant: [`RequestError::effect_is_none`] is true only where it is certain that no
-//! responder has got the request, nor ever will.
+//! Invariant: [`RequestError::effect_is_none`] is true only if no responder has received the
+//! request, and none ever will.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,11 +1,12 @@
-//! The bytes of requests and replies on a peer stream. The rest of what is said about them are control frames.
+//! The encoding of requests and replies on a peer stream. Everything else about them uses control
+//! frames.
 //!
 //! ```text
 //! request   0x02 | attempt u64 | id u64 | channel length u32 | channel | payload          big-endian
 //! reply     0x03 | id u64 | payload                                      on the way back
 //! ```
 //!
-//! Does not send them. Invariant: no bytes from a peer make decoding panic, and what is decoded shares its frame's memory.
+//! Invariants: no bytes from a peer cause a panic; decoded data shares its frame's memory.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The queue of one responder.
 //!
-//! Owns what waits for it. Does not bound it: that is done where a responder is chosen. Invariant: what was pushed is taken
-//! once, or given back when the queue is closed.
+//! `responders.rs` enforces its limits when it chooses a responder. Invariant: a pushed request is
+//! taken once, or returned when the queue closes.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

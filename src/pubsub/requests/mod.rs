@@ -1,13 +1,14 @@
 //! Requests that one responder somewhere in the cluster replies to.
 //!
 //! ```text
-//! request ──► asking ──► peer stream to the responder's node ──► responders ──► inbox ──► Responder::next
-//!                ▲                                                                       │
-//!                └──────────────── way back of that peer stream ─ ◄──────── Request::reply
+//! request ──► asking ──► peer stream ──► responders ──► inbox ──► Responder::next
+//!                ▲                                                       │
+//!                └──────── way back of that stream ◄──────────── Request::reply
 //! ```
 //!
-//! Owns the step from what the pure tables decide to peer streams and queues. Does not decide: `asking`, `responders` and `routes` do,
-//! which are pure. Invariant: a request whose error says so was never handed to a responder, and is not handed to one later.
+//! `asking`, `responders` and `routes` are pure and decide. This file carries their decisions out
+//! on peer streams and queues. Invariant: if an error says that a request reached no responder, it
+//! never reaches one later.
 
 mod asking;
 mod error;

@@ -1,7 +1,7 @@
-//! Who replies to requests, and a request as it gets it.
+//! A responder, and a request as the responder receives it.
 //!
-//! Owns their life: a responder that is dropped responds no more, and a request that is dropped is declined. Invariant: every
-//! request is answered at most once, and whoever asked is told of its end whatever becomes of it here.
+//! Dropping a responder stops it, and dropping a request declines it. Invariant: every request is
+//! answered at most once, and its sender always learns how it ended.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Who responds on this node, and how much each has to do. Pure: it hands nothing over.
+//! This node's responders and their load. Pure.
 //!
-//! Owns the choice among the responders of a channel, which is by turns, and their limits. Does not know who asks.
-//! Invariant: no responder ever has more to answer than its limits say.
+//! Chooses among a channel's responders by round robin. Invariant: no responder has more open
+//! requests than its limits allow.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
-//! Which node last had a responder to a channel. Pure.
+//! A cache of which node last had a responder for a channel. Pure.
 //!
-//! Owns these guesses, the least used of which go first when there are too many. Does not ask. Invariant: it never holds more
-//! than its limits say, and nothing about a node that was forgotten.
+//! Evicts the least used entries. Invariant: it stays within its limits, and has no entry for a
+//! forgotten node.
 
 use std::collections::BTreeMap;
 

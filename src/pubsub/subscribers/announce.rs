@@ -1,6 +1,6 @@
-//! What a node gives to its own listeners alone: messages, and the news that some are missing.
+//! Delivers messages and loss reports to this node's subscribers only.
 //!
-//! Owns which subscribers may have been meant. Does not know what is announced. Invariant: nothing of it goes to other nodes.
+//! Invariant: none of them is sent to other nodes.
 
 use bytes::Bytes;
 

@@ -1,9 +1,9 @@
-//! Messages in the order in which they came, some of which may be dropped or replaced. Pure.
+//! Queued messages in arrival order, some of which may be dropped or replaced. Pure.
 //!
-//! Owns that order and the sums of bytes. Knows no limit. Invariants: `strict` and `loose` are each in the order of arrival,
-//! and what is taken next is the older of their fronts; `latest` names exactly the waiting messages that the next one of
-//! the same subscription and channel replaces; a place that such a message has left is empty, and of empty places
-//! there are at most as many as messages, and a few.
+//! Counts their bytes, but enforces no limit. Invariants: `strict` and `loose` are each in arrival
+//! order, and the next message is the older of their fronts; `latest` lists exactly the messages
+//! that a newer one of the same subscription and channel would replace; a replaced message leaves
+//! an empty slot, and empty slots outnumber messages by only a few.
 //!
 //! ```text
 //! push_strict ──► strict ─┐

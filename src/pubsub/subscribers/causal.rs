@@ -1,12 +1,12 @@
-//! Messages that wait until their reader sees what their publisher had written.
+//! Delays a message until the subscriber's node has applied what the publisher had written.
 //!
 //! ```text
 //! head of the queue: position applied here? ── yes ──► delivered
 //!                        └─ no ─► waits, no longer than causal_wait_max from its arrival ──► delivered, marked
 //! ```
 //!
-//! Owns the judgement on the head of one queue. Does not know what a position is beyond its order, nor who applies.
-//! Invariant: a message waits for its own position only, and no longer than the limit after it came.
+//! Decides about the head of one queue. Invariant: a message waits only for its own position, and
+//! at most for the limit after its arrival.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! From a message that has come to the queues of those on this node who listen.
+//! Puts arriving messages into the queues of this node's subscribers.
 //!
-//! Owns the memory that all of them share: one piece for each run, with its channel and its payloads. Does not decide who
-//! listens, nor what a full queue loses. Invariant: a queue gets the messages of a run in their order, and its owner is woken once.
+//! All queues share one buffer for each run, with its channel and payloads. Invariant: a queue gets
+//! a run's messages in order, and its owner is woken once.
 
 use bytes::Bytes;
 

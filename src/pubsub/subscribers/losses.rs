@@ -1,7 +1,7 @@
-//! What a subscriber has yet to be told is missing. Pure.
+//! The losses that a subscriber has yet to be told about, summed by cause. Pure and bounded.
 //!
-//! Owns the sums by cause and their bound. Does not know where messages are lost. Invariant: every count that was added is
-//! told exactly once; that more is missing than could be counted is told beside the counts and hides none of them.
+//! Invariants: every count is reported exactly once; an uncounted loss is reported in addition, and
+//! hides no count.
 
 use std::collections::BTreeMap;
 

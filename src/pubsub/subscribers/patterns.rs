@@ -1,7 +1,6 @@
-//! Patterns and who listens by them, found by the channel they match.
+//! An index from a channel to the patterns that may match it, and their subscribers.
 //!
-//! Owns the index. Does not know glob syntax. Invariant: each pattern stands in one group, and every channel that the pattern
-//! matches leads to that group.
+//! Invariant: each pattern is in one group, and every channel that it matches leads to that group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

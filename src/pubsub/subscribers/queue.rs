@@ -1,8 +1,8 @@
 //! The bounded queue between publishers and one subscriber.
 //!
-//! Owns the limits and what becomes of a message that exceeds them. Does not know what is subscribed to. Invariants: what waits
-//! here never exceeds the hard limit; a message that entered is received, told as lost, counted as replaced by a later
-//! one, or ended the queue, and exactly one of these; pushing waits for nobody and takes O(1) steps, amortised.
+//! Enforces the limits and the overflow policy. Invariants: the queue never exceeds the hard limit;
+//! each message has exactly one outcome: it is received, reported lost, counted as replaced, or it
+//! ends the queue; a push never waits and takes amortised O(1) steps.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

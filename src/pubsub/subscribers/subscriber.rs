@@ -1,7 +1,7 @@
-//! One listener of this node: what a client's connection holds.
+//! One subscriber on this node, as a client's connection holds it.
 //!
-//! Owns nothing but its name in the tables and the end of its queue. Does not cut connections. Invariant: when `subscribe`
-//! has returned, every later publish on a linked node arrives; when `unsubscribe` has returned, no more enters the queue.
+//! Invariants: after `subscribe` has returned, every later publish on a linked node arrives; after
+//! `unsubscribe` has returned, nothing more enters the queue.
 
 use std::fmt;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! Who listens on this node, and to what. Pure: it holds listeners, and delivers nothing.
+//! The subscriptions of all local subscribers, and their limits. Pure.
 //!
-//! Owns the subscriptions of all local subscribers and their limits. Does not know other nodes. Invariant: a subscription
-//! stands in its subscriber's own set exactly when the subscriber stands among the listeners of that name.
+//! Invariant: a subscription is in its subscriber's set exactly if the subscriber is listed under
+//! that name.
 
 use std::collections::BTreeMap;
 

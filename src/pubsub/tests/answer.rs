@@ -1,6 +1,6 @@
-//! Long answers: what they hold, and what goes on meanwhile.
+//! Long answers: their content, and that messages flow meanwhile.
 //!
-//! Owns the tests with very many names. Invariant: a name that is listened to all the while is in the answer once.
+//! A name that has a subscriber throughout must be in the answer once.
 
 use super::*;
 

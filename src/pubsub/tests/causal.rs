@@ -1,6 +1,6 @@
-//! Messages that wait for the state of their reader's node.
+//! Messages that wait for the state of their subscriber's node.
 //!
-//! Owns a state whose marks the tests move. Invariant: how long a message waits is measured from its arrival.
+//! The tests move that state's position. A wait is measured from the message's arrival.
 
 use futures_util::future::BoxFuture;
 use tokio::sync::watch;

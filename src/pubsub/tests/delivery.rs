@@ -1,6 +1,6 @@
-//! Who gets what, in which order, and how often it is counted.
+//! Delivery without faults: receivers, order and counts.
 //!
-//! Owns the tests without faults. Invariant: the numbers expected here are those of Redis.
+//! The expected counts are those of Redis.
 
 use super::*;
 

@@ -1,6 +1,6 @@
-//! What holds when links break, peers are silent, subscribers are slow, and members send what they should not.
+//! Broken links, silent peers, slow subscribers, and members that send invalid frames.
 //!
-//! Owns the tests with faults. Invariant: whatever breaks, nothing arrives twice or out of order, and nothing waits for ever.
+//! No message may arrive twice or out of order, and nothing may wait for ever.
 
 use std::sync::Arc;
 

@@ -1,6 +1,4 @@
 //! Tests of pub/sub: several nodes over real QUIC on the memory network, with a paused clock.
-//!
-//! Owns the nodes that the tests are played with. Invariant: no test waits for real time.
 
 mod answer;
 mod causal;

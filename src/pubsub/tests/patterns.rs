@@ -1,6 +1,4 @@
-//! Tests of the index of patterns: against holding every pattern against the channel, and for what it is there for.
-//!
-//! Owns the families of patterns that are told apart in different places. Invariant: what the index finds is what matches.
+//! Compares the pattern index with matching every pattern, and checks that it narrows the search.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,5 @@
-//! Tests of a subscriber's queue: its rules one by one, and against a model that is too simple to be wrong.
-//!
-//! Owns the model. Invariant: the model keeps every message that was ever pushed.
+//! Tests of a subscriber's queue: each rule, and a comparison with a model that keeps every
+//! message.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -1,6 +1,4 @@
-//! Whether nobody got a message, or only nobody was heard of.
-//!
-//! Owns the cases in which the two could be mixed up. Invariant: a peer that does not answer is never taken for none.
+//! Checks that a peer that does not answer is never mistaken for one without subscribers.
 
 use super::*;
 

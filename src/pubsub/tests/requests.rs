@@ -1,7 +1,6 @@
-//! Requests between nodes: who gets one, and what is told to those who get no reply.
+//! Requests between nodes: which responder gets one, and which error a sender gets.
 //!
-//! Owns the tests over the network. Invariant: every request here ends by itself; where a time is part of the promise, it is
-//! checked.
+//! Every request ends by itself. Where a time is guaranteed, it is checked.
 
 use bytesize::ByteSize;
 use tokio::task::JoinHandle;

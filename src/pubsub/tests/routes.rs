@@ -1,6 +1,6 @@
-//! Who is sent what: prunes, grafts, and what is told when a link breaks between them.
+//! Routing over the network: prunes, grafts, and loss reports when a link breaks between them.
 //!
-//! Owns the tests of routing over the network. Invariant: what is not sent is not wanted, or its listener is told.
+//! A message that is not sent must be unwanted, or its loss must be reported.
 
 use std::collections::BTreeSet;
 

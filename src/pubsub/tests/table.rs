@@ -1,6 +1,4 @@
-//! Tests of the table: its rules one by one, and against a model that is too simple to be wrong.
-//!
-//! Owns the model. Invariant: the model knows no index.
+//! Tests of the subscription table: each rule, and a comparison with a model without an index.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
-//! Unreliable messages: lost, late and doubled on the way, too large, too many, and to nobody.
+//! Unreliable messages that are lost, late, duplicated, too large, too many, or without
+//! subscribers.
 //!
-//! Owns a publisher whose messages say their number. Invariant: of each channel only ever newer ones are heard.
+//! Each message carries its number. On each channel, the received numbers must increase.
 
 use super::*;
 use crate::transport::Link;

@@ -1,4 +1,4 @@
-//! Values that go out and come back, files of old versions, and bytes that are none.
+//! Round trips of values, files of old versions, and invalid bytes.
 
 use std::collections::BTreeMap;
 

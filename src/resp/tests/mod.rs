@@ -1,6 +1,7 @@
-//! Requests at every split of their bytes, limits and their texts, copies, and encoder against decoder.
+//! Requests at every split of their bytes, limits and their texts, copies, and encoder against
+//! decoder.
 //!
-//! Owns the tests of the room as a whole; the quoting rules are tested beside `inline.rs`.
+//! `inline.rs` has the tests of the quoting rules.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use proptest::prelude::*;

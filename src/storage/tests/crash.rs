@@ -1,7 +1,7 @@
-//! The power goes at every call to the disk, and the disk fails at every call.
+//! Cuts the power, or fails the disk, at every call to the disk.
 //!
-//! Owns these scenarios. Invariant: after each, the log opens, and holds exactly the acknowledged batches, or those and the
-//! one that was under way.
+//! Afterwards the log must open, and hold exactly the acknowledged batches, plus at most the one in
+//! flight.
 
 use super::super::Survival;
 use super::*;

@@ -1,7 +1,7 @@
-//! Bits flip, files are cut, files are gone.
+//! Flipped bits, truncated files and missing files.
 //!
-//! Owns these scenarios. Invariant: what was damaged is never read as something else; it is an error with file and place, or, at
-//! the very end of the log, the loss of sectors that cannot be told from a power cut.
+//! Damage must give an error with file and offset, never other data. The exception is lost sectors
+//! at the very end of the log, which look like a power cut.
 
 use super::*;
 

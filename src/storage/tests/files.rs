@@ -1,6 +1,6 @@
 //! Snapshot files under power cuts and damage.
 //!
-//! Owns these scenarios. Invariant: after each there is the old snapshot or the new one, whole, or an error.
+//! The result must be the complete old snapshot, the complete new one, or an error.
 
 use super::super::{SnapshotFile, SnapshotWriter, Survival};
 use super::*;

@@ -1,6 +1,6 @@
-//! The bytes of both formats, as they must be readable for ever.
+//! Golden bytes of the log and snapshot formats, which must stay readable.
 //!
-//! Owns the golden files beside it. Invariant: a change of these bytes is a change of the format version.
+//! A change of these bytes needs a new format version.
 
 use super::super::{SnapshotFile, SnapshotWriter};
 use super::*;

@@ -1,7 +1,7 @@
 //! The log and the snapshot files under power cuts, failures and damage, on the simulated disk.
 //!
-//! Owns the workload that the scenarios share, and what is held after each: what was acknowledged is there, what was never
-//! written is not. Invariant: every scenario is replayed by its numbers alone.
+//! Has the shared workload and its check: acknowledged data is present, and unwritten data is not.
+//! A scenario's numbers are enough to replay it.
 
 mod crash;
 mod damage;

@@ -1,7 +1,6 @@
-//! Certificate files, and what becomes of links when they are replaced.
+//! Certificate files, and what happens to links when they are replaced.
 //!
-//! Owns the files that the tests write. Invariant: each call of [`write`] makes an authority of its own, whose certificates no
-//! other one accepts.
+//! Each call of [`write`] makes a new authority, whose certificates no other one accepts.
 
 use std::path::Path;
 

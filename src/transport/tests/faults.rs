@@ -1,4 +1,4 @@
-//! Peers that die, restart, fall silent or are cut off, and what this side sees of it and when.
+//! Peers that die, restart, fall silent or are cut off, and how and when this side notices.
 
 use std::num::NonZeroU32;
 

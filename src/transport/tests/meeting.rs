@@ -1,4 +1,4 @@
-//! Who gets a link to whom, and what both sides say when they do not.
+//! Which nodes get a link, and what both sides report when they do not.
 
 use std::sync::Arc;
 

@@ -1,7 +1,6 @@
 //! Tests of the transport: real QUIC over the memory network, with a paused clock.
 //!
-//! Owns the nodes that the tests are played with. Does not test the pure parts; those have their tests beside them.
-//! Invariant: no test waits for real time, but for the one over loopback.
+//! The pure parts have their tests beside them. Only the test over loopback uses real time.
 
 mod calls;
 mod certificates;

@@ -1,4 +1,4 @@
-//! Those who are not members, and members that send nonsense: they cost little and change nothing.
+//! Non-members, and members that send invalid data: they cost little and change nothing.
 
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};

@@ -1,6 +1,6 @@
-//! Tests of globs: by examples that redis-server has answered, and against two other ways to match.
+//! Glob tests: examples answered by redis-server, and a comparison with two other matchers.
 //!
-//! Owns the plain matcher. Invariant: it is Redis' algorithm step by step, without any shortcut for time.
+//! The reference matcher follows Redis' algorithm step by step, without optimizations.
 
 use proptest::prelude::*;
 

@@ -1,7 +1,7 @@
-//! What each member supports, and how it is configured.
+//! Asks each member which feature level it supports and how it is configured.
 //!
-//! Owns the question, the answer, and what follows from all answers. Logs nothing. Invariant: a member that does not answer counts as
-//! one that supports nothing new.
+//! Combines the answers, and logs no entry. Invariant: a member that does not answer counts as
+//! supporting nothing new.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

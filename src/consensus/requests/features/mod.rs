@@ -1,7 +1,7 @@
-//! Raises the feature level, and takes over a configuration that all members have.
+//! Raises the feature level, and adopts a configuration once all members have it.
 //!
-//! Owns the questions to the members and the entry that follows from their answers. `keyspace/cluster.rs` applies it. Invariant:
-//! nothing enters the log that a member cannot read.
+//! Asks the members and proposes the entry; `keyspace/cluster.rs` applies it. Invariant: nothing
+//! enters the log that a member cannot read.
 //!
 //! ```text
 //! a request above the level ─► members.rs: all support it? ─no─► an error that names those who do not

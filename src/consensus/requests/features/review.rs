@@ -1,7 +1,8 @@
-//! The leader's look at its members: may the level rise, and do all have a new configuration?
+//! The leader's periodic check of whether the level may rise, and whether all members have a new
+//! configuration.
 //!
-//! Owns when it looks, and the agreement that it logs. Invariant: the level rises only by an entry before which the log has no member
-//! that was not asked.
+//! Logs the resulting agreement. Invariant: an entry raises the level only if every member in the
+//! log before it was asked.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,9 @@
 //! Decides what survivors do when the majority of the voters is gone. Pure.
 //!
-//! Owns the judgement over what is known of everybody: the proofs of deaths, and what the living have answered. Does not
-//! ask, promise or re-form. Invariant: survivors stay on their branch only when nobody who is not proven dead could go on in the old
-//! formation: the living have all promised, and the dead cannot have moved the votes elsewhere while this node was apart.
+//! Judges from proofs of death and from the answers of living nodes. Does not ask, promise or
+//! re-form. Invariant: survivors stay on their branch only if no node that is not proven dead could
+//! continue the old incarnation. That means that all living nodes have promised, and that the dead
+//! cannot have moved the votes elsewhere while this node was cut off.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,8 @@
 //! Which nodes should vote: how many, in which region, and on which zones and hosts.
 //!
-//! Owns the size of the group and the measure of its spread. Invariant: a goal keeps as many of the present voters as its
-//! size allows, and a swap for the sake of spread makes the measure strictly smaller, so that it comes to an end.
+//! Defines the size of the group and a measure of its spread. Invariants: a goal keeps as many
+//! current voters as its size allows; a swap for better spread makes the measure strictly smaller,
+//! so swapping ends.
 
 use std::cmp::Reverse;
 

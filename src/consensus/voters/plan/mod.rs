@@ -1,8 +1,8 @@
-//! Who shall vote: what the leader should do next, from what it sees now.
+//! The plan: from the leader's current view, the next change of voters and its reason.
 //!
-//! Owns the decision and its reason; the manager gathers the view and carries the step out. Pure: no clock, no engine, no
-//! randomness. Invariants: no step leads through or into a configuration of voters whose quorum does not answer, as far
-//! as the view knows; a plan on its own result has nothing to do.
+//! The manager gathers the view and carries out the step. Pure: no clock, engine or randomness.
+//! Invariants: as far as the view shows, no step passes through a set of voters whose quorum does
+//! not answer; planning again on the result changes nothing.
 
 mod choice;
 #[cfg(test)]

@@ -1,6 +1,6 @@
-//! What the leader sees of the nodes, and what follows from it for each of them.
+//! The leader's view of the nodes, including which of them count as alive.
 //!
-//! Owns who counts as alive. Decides nothing. Invariant: the leader itself always answers.
+//! Invariant: the leader itself always counts as answering.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

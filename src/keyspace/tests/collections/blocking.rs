@@ -1,4 +1,4 @@
-//! Waiting clients: who is served, with what, in which order, and when a wait ends without.
+//! Blocked clients: which one is served, with what, in which order, and when a wait ends unserved.
 
 use super::{ask, operation, show};
 use crate::command::{Action, Command, Entry, ListCommand, Operation, Reply, Request};

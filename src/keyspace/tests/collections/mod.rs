@@ -1,6 +1,8 @@
-//! Tests of collections and waits against the bare keyspace, written as requests with their replies.
+//! Tests of collections and waits against the bare keyspace, written as requests with their
+//! replies.
 //!
-//! Owns the notation: `SADD s a b => 2`, one request a line; `'` quotes an argument; a reply is shown by [`show`].
+//! The notation is `SADD s a b => 2`, one request per line. `'` quotes an argument, and [`show`]
+//! formats a reply.
 
 mod blocking;
 mod hash;

@@ -1,4 +1,4 @@
-//! What holds for every command on collections, whatever it is asked: no panic, no empty collection, no needless copy.
+//! Properties of every command on collections: no panic, no empty collection, no needless copy.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;

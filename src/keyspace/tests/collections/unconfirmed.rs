@@ -1,4 +1,4 @@
-//! Elements that clients have taken and not confirmed: where they go when a client or its session ends, and when they do not.
+//! Popped elements that are not confirmed yet: where they go when the client or its session ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 

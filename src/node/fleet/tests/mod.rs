@@ -1,6 +1,7 @@
-//! Fleets on an in-memory network under a paused clock: founding, splits, proof, distance, problems.
+//! Fleets on an in-memory network under a paused clock: bootstrap, splits, proofs, distance,
+//! problems.
 //!
-//! Owns machines that crash and are cut off. Invariant: every wait has a deadline.
+//! The simulated machines crash and are cut off.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

@@ -1,6 +1,4 @@
-//! What three nodes on an in-memory network tell of each other.
-//!
-//! Owns the scenarios that need several nodes. Invariant: every wait has a deadline.
+//! What three nodes on an in-memory network report about each other.
 
 use std::time::Duration;
 

@@ -1,6 +1,6 @@
-//! The interest table by hand: each rule in its plainest case.
+//! Each rule of the interest table in its simplest case.
 //!
-//! Owns the examples. Does not play faults at random. Invariant: every action that a rule gives is seen here once.
+//! Every action that a rule can give appears here once.
 
 mod property;
 

@@ -1,7 +1,9 @@
-//! Requests of several nodes in random interleavings with all that can happen to them, over links that lose what is under way.
+//! Requests of several simulated nodes, in random interleavings, over links that lose data in
+//! flight.
 //!
-//! Owns the simulated nodes and links, and what must hold: every request ends exactly once, at most one responder gets it,
-//! nobody gets it when its error says so, and "no responders" is never said of a responder that was there all the time.
+//! Checks that every request ends exactly once, that at most one responder gets it, and that none
+//! does if its error says so. "No responders" must never be the result while a responder existed
+//! throughout.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 

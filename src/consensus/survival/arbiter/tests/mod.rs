@@ -1,6 +1,6 @@
-//! The judgement of survivors, view by view.
+//! Tests of the survivors' decision, one view at a time.
 //!
-//! Owns the views. Invariant: each has the node 1 look at others.
+//! Each view is that of node 1.
 
 use super::*;
 use crate::consensus::replica::raft::Types;

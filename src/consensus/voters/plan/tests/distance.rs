@@ -1,6 +1,6 @@
 //! The plan in a fleet of several regions.
 //!
-//! Owns who is far from whom. Invariant: each view is calm but for what its test names.
+//! Each view is healthy except for what its test names.
 
 use super::{calm, id, ids, leave, place};
 use crate::consensus::voters::plan::*;

@@ -1,7 +1,7 @@
-//! The plan held against every history that a small world can have.
+//! Checks the plan against every history of a small model.
 //!
-//! Owns a model of nodes that join, leave, die, stall and move votes. Invariant: what the model asserts about a step it
-//! computes from its own truth or from the view, never from the planner's helpers for choosing.
+//! In the model, nodes join, leave, die and stall, and votes move. Its assertions use its own state
+//! or the view, never the planner's helpers.
 
 mod distance;
 

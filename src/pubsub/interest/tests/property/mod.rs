@@ -1,8 +1,7 @@
-//! The promise of this room against random interleavings: three nodes, joined by streams that are delivered, cut and opened
-//! again in any order.
+//! Checks the interest table's invariant under random interleavings. Three nodes are joined by
+//! streams that deliver, break and reopen in any order.
 //!
-//! Owns the choice of what happens, and what must hold in the end. Does not use time or tasks. Invariant: every run is
-//! the same run.
+//! Uses no time or tasks, so every run is the same.
 
 mod parts;
 mod world;

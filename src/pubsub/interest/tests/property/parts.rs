@@ -1,6 +1,6 @@
-//! The things that the model is made of.
+//! The data types of the model.
 //!
-//! Owns their shapes. Does not move them. Invariant: a stream's frames are in the order in which they were written.
+//! Invariant: a stream's frames are in the order in which they were written.
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};

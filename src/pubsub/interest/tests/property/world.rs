@@ -1,7 +1,8 @@
-//! A model of peer streams and streams around the real tables of three nodes.
+//! A model of the peer streams around the real tables of three nodes.
 //!
-//! Owns what a stream may do: keep its order, lose its end, be noticed broken by either side first. Does not choose what
-//! happens. Invariant: what must be delivered is a debt until it is delivered, or its subscriber is told later.
+//! A stream keeps its order, may lose its tail, and either side may notice a break first.
+//! Invariant: a message that must be delivered is a debt until it is delivered or its loss is
+//! reported.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
