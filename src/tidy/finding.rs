@@ -1,6 +1,6 @@
-//! What the rules look at, and what they report.
+//! The input and the output of the rules.
 //!
-//! Owns nothing else. Invariant: a finding names its place as compilers do, so that editors jump to it.
+//! A finding names its location as compilers do, so that editors can jump to it.
 
 use std::fmt;
 

@@ -1,14 +1,14 @@
-//! Holds the order of the rooms: who may name whom, who may name an outside engine, and the map in ARCHITECTURE.md.
+//! Checks the layers, the users of each outside crate, and the map in ARCHITECTURE.md.
 //!
-//! Owns the tables of floors, storeys and owners. Invariant: a path that leads upward is found wherever it is written, not in `use` alone.
+//! Invariant: a path to a higher layer is found wherever it is written, not only in `use`.
 
 use std::collections::BTreeSet;
 
 use super::finding::{Finding, Source};
 use super::tokens::{PathUse, Token, paths};
 
-/// Each room and its floor. A room names only rooms of lower floors; rooms of one floor are strangers.
-const FLOORS: &[(&str, u8)] = &[
+/// Each module and its layer. A module may name only modules of lower layers.
+const LAYERS: &[(&str, u8)] = &[
     ("ids", 0),
     ("time", 0),
     ("codec", 0),
@@ -38,7 +38,7 @@ const FLOORS: &[(&str, u8)] = &[
     ("tidy", 9),
 ];
 
-/// Each outside engine, or part of the standard library, and the only rooms that may name it.
+/// Each outside crate, or part of the standard library, and the only modules that may name it.
 const OWNERS: &[(&str, &[&str])] = &[
     ("quinn", &["transport"]),
     ("quinn_proto", &["transport"]),
@@ -58,6 +58,8 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("napi", &["bindings/node"]),
     ("mlua", &["scripts"]),
     ("sha1_smol", &["command"]),
+    ("crc", &["rdb"]),
+    ("crc32c", &["storage"]),
     ("axum", &["adapters/http"]),
     ("tower_service", &["adapters/http"]),
     ("base64", &["adapters/http"]),
@@ -74,8 +76,8 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("mpsc::unbounded_channel", &[]),
 ];
 
-/// The rooms within a room, the lowest first. Each names only those before it; the other files of the room stand on top of all.
-const STOREYS: &[(&str, &[&str])] = &[(
+/// The layers within a module, the lowest first. The module's other files are above all of them.
+const INNER_LAYERS: &[(&str, &[&str])] = &[(
     "consensus",
     &["error", "config", "session", "replica", "observers", "requests", "voters", "survival"],
 )];
@@ -86,29 +88,27 @@ pub(super) fn check_paths(
     report: &mut impl FnMut(usize, String),
 ) {
     let home = module_of(&source.path);
-    let room = room_of(&home).unwrap_or("main");
+    let top = top_module_of(&home).unwrap_or("main");
     let is_root = ["src/lib.rs", "src/main.rs"].contains(&source.path.as_str());
-    if !is_root && room_of(&home).is_none() {
+    if !is_root && top_module_of(&home).is_none() {
         report(
             1,
-            format!(
-                "'{}' stands on no floor; add it to FLOORS in src/tidy/layers.rs",
-                home.join("::")
-            ),
+            format!("'{}' is in no layer; add it to LAYERS in src/tidy/layers.rs", home.join("::")),
         );
         return;
     }
     for path in paths(tokens) {
         match resolve(&home, &path) {
             Some(target) if !is_root => {
-                let advice = floor_advice(room, &target).or_else(|| storey_advice(&home, &target));
+                let advice =
+                    layer_advice(top, &target).or_else(|| inner_layer_advice(&home, &target));
                 if let Some(advice) = advice {
                     report(path.line, advice);
                 }
             }
             Some(_) => {}
             None => {
-                if let Some(advice) = owner_advice(room, &path.parts) {
+                if let Some(advice) = owner_advice(top, &path.parts) {
                     report(path.line, advice);
                 }
             }
@@ -116,59 +116,64 @@ pub(super) fn check_paths(
     }
 }
 
-fn floor_advice(room: &str, target: &[&str]) -> Option<String> {
-    let Some(named) = room_of(target) else {
+fn layer_advice(top: &str, target: &[&str]) -> Option<String> {
+    let Some(named) = top_module_of(target) else {
         let text = target.join("::");
-        return Some(format!("'crate::{text}' goes through the root; name the room that owns it"));
+        return Some(format!(
+            "'crate::{text}' goes through the root; name the module that owns it"
+        ));
     };
-    let floor = |name: &str| FLOORS.iter().find(|row| row.0 == name).map_or(u8::MAX, |row| row.1);
-    let inside = named == room || named.starts_with(&format!("{room}/"));
-    (!inside && floor(named) >= floor(room)).then(|| {
+    let layer = |name: &str| LAYERS.iter().find(|row| row.0 == name).map_or(u8::MAX, |row| row.1);
+    let inside = named == top || named.starts_with(&format!("{top}/"));
+    (!inside && layer(named) >= layer(top)).then(|| {
         format!(
-            "'{room}' (floor {}) names '{named}' (floor {}); hand it in from above or move it down",
-            floor(room),
-            floor(named)
+            "'{top}' (layer {}) names '{named}' (layer {}); pass it in from above or move it down",
+            layer(top),
+            layer(named)
         )
     })
 }
 
-fn storey_advice(home: &[&str], target: &[&str]) -> Option<String> {
-    let (outer, storeys) = STOREYS
+fn inner_layer_advice(home: &[&str], target: &[&str]) -> Option<String> {
+    let (outer, layers) = INNER_LAYERS
         .iter()
         .find(|(outer, _)| home.first() == Some(outer) && target.first() == Some(outer))?;
-    let storey = |module: &[&str]| {
+    let layer = |module: &[&str]| {
         let inner = module.get(1)?;
-        storeys.iter().position(|storey| storey == inner)
+        layers.iter().position(|layer| layer == inner)
     };
-    let own = storey(home)?;
-    let is_below = storey(target).is_some_and(|named| named <= own);
+    let own = layer(home)?;
+    let is_below = layer(target).is_some_and(|named| named <= own);
     (!is_below).then(|| {
         format!(
-            "'{outer}/{}' names '{}', which stands above it; hand it in from above or move it down",
-            storeys[own],
+            "'{outer}/{}' names '{}', which is above it; pass it in from above or move it down",
+            layers[own],
             target.join("::")
         )
     })
 }
 
-fn owner_advice(room: &str, parts: &[&str]) -> Option<String> {
+fn owner_advice(top: &str, parts: &[&str]) -> Option<String> {
     let path = parts.join("::");
     let (engine, owners) = OWNERS.iter().find(|(engine, _)| {
         path == *engine || path.strip_prefix(engine).is_some_and(|rest| rest.starts_with("::"))
     })?;
-    if owners.contains(&room) {
+    if owners.contains(&top) {
         return None;
     }
     Some(match *owners {
-        [] => format!("nobody names '{engine}' here; clippy.toml says what to use instead"),
-        _ => format!("'{engine}' belongs to '{}' alone; ask that room", owners.join("' and '")),
+        [] => format!("'{engine}' is not allowed; clippy.toml says what to use instead"),
+        _ => format!(
+            "'{engine}' belongs to '{}' alone; go through that module",
+            owners.join("' and '")
+        ),
     })
 }
 
-/// Holds the map and the tree equal: each folder of `src` is in it, and each path in it exists.
+/// Checks that the map names each folder of `src`, and that each path in it exists.
 pub(super) fn check_map(sources: &[Source]) -> Vec<Finding> {
     let Some(map) = sources.iter().find(|source| source.path == "ARCHITECTURE.md") else {
-        let advice = "write it: the map of the house".to_owned();
+        let advice = "write the code map".to_owned();
         return vec![Finding { path: "ARCHITECTURE.md".to_owned(), line: 1, advice }];
     };
     let folders: BTreeSet<&str> = sources
@@ -200,10 +205,10 @@ pub(super) fn module_of(path: &str) -> Vec<&str> {
     parts
 }
 
-fn room_of(module: &[&str]) -> Option<&'static str> {
-    let known = |name: &str| FLOORS.iter().map(|row| row.0).find(|room| *room == name);
-    let sub_room = module.get(..2).and_then(|two| known(&two.join("/")));
-    sub_room.or_else(|| module.first().and_then(|first| known(first)))
+fn top_module_of(module: &[&str]) -> Option<&'static str> {
+    let known = |name: &str| LAYERS.iter().map(|row| row.0).find(|top| *top == name);
+    let nested = module.get(..2).and_then(|two| known(&two.join("/")));
+    nested.or_else(|| module.first().and_then(|first| known(first)))
 }
 
 /// Gives the module that a path of this crate names, counted from the root; nothing for a path that begins elsewhere.

@@ -1,7 +1,7 @@
-//! Golden bytes change only with a new feature level.
+//! Checks that golden bytes change only with a new feature level.
 //!
-//! Owns one digest for each level, over the golden lines that came with it. Other tests hold the code to those lines. Invariant: a row
-//! of the table never changes once its level is released.
+//! Each level has a digest of the golden lines that came with it. Other tests compare the code
+//! with those lines. Invariant: a released level's digest never changes.
 
 use std::collections::BTreeMap;
 use std::path::Path;

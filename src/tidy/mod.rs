@@ -1,7 +1,7 @@
-//! Holds the house: floors, engine owners, sizes, file headers, names, and the map in ARCHITECTURE.md.
+//! Tests of the project's structure: layers, sizes, file headers, names, words, and the code map.
 //!
-//! Owns the rules for each file by itself; `layers.rs` has those between files. Does not judge what rustfmt and clippy judge.
-//! Invariant: it names `file:line` and what to do, and each rule has a planted violation that it must find.
+//! This file has the rules for single files, and `layers.rs` those between files. Invariant: each
+//! finding names `file:line` and a fix, and each rule has a test with a planted violation.
 
 mod finding;
 mod layers;
@@ -17,20 +17,24 @@ use self::finding::{Finding, Source};
 use self::layers::{check_map, check_paths};
 use self::tokens::{Token, is_word, tokens};
 
-/// Names that become drawers for everything without a place.
-const DRAWERS: &[&str] = &["types", "util", "utils", "helpers", "common", "misc"];
+/// Module names that attract unrelated code.
+const CATCH_ALL_NAMES: &[&str] = &["types", "util", "utils", "helpers", "common", "misc"];
 
-/// Files of the root through which import cycles come in.
-const ROOT_DOORS: &[&str] = &["src/error.rs", "src/config.rs", "src/error", "src/config"];
+/// Files that all modules would share, which leads to import cycles.
+const SHARED_FILES: &[&str] = &["src/error.rs", "src/config.rs", "src/error", "src/config"];
 
 /// Macros that leave something undone.
 const UNDONE: &[&str] = &["todo", "unimplemented"];
 
-/// Starts of paths of one machine, cut in two so that this file does not hold them.
-const MACHINE_PATHS: &[&str] =
-    &[concat!("/wo", "rk/"), concat!("/tmp", "/q/"), concat!("/ro", "ot/"), concat!("/ho", "me/")];
+/// Words that users must not meet, and what to write instead.
+const JARGON: &[(&str, &str)] =
+    &[("door", "port"), ("floor", "layer"), ("storey", "layer"), ("lane", "peer stream")];
 
-/// What the first line of a file begins with, by the end of its name; a `#!` line before it is passed over.
+/// What users read beside Markdown files: the settings, the help, the metrics' help and the page.
+const USER_TEXTS: &[&str] =
+    &["config/", "deploy/", "src/cli/", "src/adapters/http/metrics.rs", "src/adapters/http/page/"];
+
+/// How a file's first line must begin, by its extension. A `#!` line is skipped.
 const HEADERS: &[(&str, &[&str])] = &[
     (".rs", &["//!"]),
     (".js", &["//", "/*"]),
@@ -46,8 +50,18 @@ const FILE_LINES_MAX: usize = 600;
 const FUNCTION_LINES_MAX: usize = 70;
 
 /// Where files are looked for; the rest of the tree is made by tools.
-const ROOTS: &[&str] =
-    &["src", "cluster-tests", "benches", "bindings", "config", "examples", ".ci", ""];
+const ROOTS: &[&str] = &[
+    "src",
+    "cluster-tests",
+    "benches",
+    "bindings",
+    "config",
+    "deploy",
+    "docs",
+    "examples",
+    ".ci",
+    "",
+];
 const LEFT_OUT: &[&str] = &["target", "node_modules", ".git", "Cargo.lock", "package-lock.json"];
 
 /// Checks all rules over the given files, of which one may be ARCHITECTURE.md.
@@ -58,6 +72,7 @@ fn check(sources: &[Source]) -> Vec<Finding> {
             findings.insert(Finding { path: source.path.clone(), line, advice });
         };
         check_text(source, &mut report);
+        check_words(source, &mut report);
         if source.path.ends_with(".rs") {
             let tokens = tokens(&source.text);
             check_sizes(source, &tokens, &mut report);
@@ -80,20 +95,46 @@ fn check_text(source: &Source, report: &mut impl FnMut(usize, String)) {
         let first = source.text.lines().find(|line| !line.starts_with("#!")).unwrap_or_default();
         if !starts.iter().any(|start| first.starts_with(start)) {
             let starts = starts.join("' or '");
-            report(1, format!("begin with a header ('{starts}'): owns, owns not, invariant"));
+            report(1, format!("begin with a header ('{starts}') that says what the file is for"));
         }
     }
     for name in path.split('/').map(|part| part.trim_end_matches(".rs")) {
-        if path.ends_with(".rs") && DRAWERS.contains(&name) {
-            report(1, format!("'{name}' is a drawer; name the file after the one thing it owns"));
+        if path.ends_with(".rs") && CATCH_ALL_NAMES.contains(&name) {
+            report(
+                1,
+                format!("'{name}' is a catch-all; name the file after the one thing it owns"),
+            );
         }
     }
-    if ROOT_DOORS.iter().any(|door| path == *door || path.starts_with(&format!("{door}/"))) {
-        report(1, "a shared error or config invites cycles; give each room its own".to_owned());
+    if SHARED_FILES.iter().any(|file| path == *file || path.starts_with(&format!("{file}/"))) {
+        report(1, "a shared error or config invites cycles; give each module its own".to_owned());
     }
+    let is_test_file =
+        |part: &str| part == "tests.rs" || part.trim_end_matches(".rs").ends_with("_tests");
+    if path.starts_with("src/") && path.split('/').any(is_test_file) {
+        report(1, "keep test files in a folder named 'tests'".to_owned());
+    }
+}
+
+/// Finds jargon in what users read. Released names are exempt: code in backticks, longer
+/// identifiers such as `quorate_lane_up`, and members such as `status.lanes`.
+fn check_words(source: &Source, report: &mut impl FnMut(usize, String)) {
+    let path = source.path.as_str();
+    if !path.ends_with(".md") && !USER_TEXTS.iter().any(|start| path.starts_with(start)) {
+        return;
+    }
+    // In JavaScript, backticks enclose text.
+    let step = if path.ends_with(".js") { 1 } else { 2 };
     for (index, line) in source.text.lines().enumerate() {
-        if MACHINE_PATHS.iter().any(|start| line.contains(start)) {
-            report(index + 1, "a path of one machine; use a relative one".to_owned());
+        let prose = line.split('`').step_by(step);
+        for word in
+            prose.flat_map(|part| part.split(|c: char| !c.is_alphanumeric() && !"_.".contains(c)))
+        {
+            let word = word.trim_end_matches('.').to_lowercase();
+            let singular = word.strip_suffix('s').unwrap_or(&word);
+            if let Some((_, plain)) = JARGON.iter().find(|(jargon, _)| *jargon == singular) {
+                report(index + 1, format!("'{word}' is jargon; write '{plain}'"));
+            }
         }
     }
 }
@@ -148,11 +189,14 @@ fn check_left_undone(tokens: &[Token<'_>], report: &mut impl FnMut(usize, String
             ["#", "[", "ignore"] => {
                 report(
                     three[0].line,
-                    "a test that is left out proves nothing; mend or remove it".to_owned(),
+                    "a test that is left out proves nothing; fix or remove it".to_owned(),
                 );
             }
-            ["mod", name, "{"] if DRAWERS.contains(&name) => {
-                report(three[0].line, format!("'{name}' is a drawer; name it after what it owns"));
+            ["mod", name, "{"] if CATCH_ALL_NAMES.contains(&name) => {
+                report(
+                    three[0].line,
+                    format!("'{name}' is a catch-all; name it after what it owns"),
+                );
             }
             [name, "!", _] if UNDONE.contains(&name) => {
                 report(three[0].line, format!("'{name}!' left behind; build it or leave it out"));

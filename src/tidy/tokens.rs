@@ -1,6 +1,6 @@
-//! Reads Rust as tokens, and the paths among them.
+//! Splits Rust into tokens and finds the paths among them, as far as the rules need it.
 //!
-//! Owns as much of the grammar as the rules need. Invariant: comments and literals are no tokens.
+//! Comments and literals are skipped.
 
 /// A word or a sign of Rust, outside of comments and literals.
 #[derive(Clone, Copy)]

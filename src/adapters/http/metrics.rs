@@ -65,7 +65,7 @@ pub(super) fn text(status: &Status) -> String {
     let help = "Messages delivered to subscriptions on this node.";
     counter(&mut out, "quorate_messages_delivered_total", help, delivered);
     state(&mut out, status);
-    lanes(&mut out, &status.lanes);
+    peer_streams(&mut out, &status.lanes);
     subscribers(&mut out, &status.subscribers);
     process(&mut out);
     out
@@ -157,97 +157,97 @@ fn process(out: &mut String) {
 /// A metric of each peer stream: kind, name, help and getter.
 type Column = (&'static str, &'static str, &'static str, fn(&PeerStreamStatus) -> u64);
 
-const LANES: [Column; 17] = [
-    ("gauge", "quorate_lane_up", "1 if the message stream to the peer is up, else 0.", |lane| {
-        u64::from(lane.up)
+const PEER_STREAMS: [Column; 17] = [
+    ("gauge", "quorate_lane_up", "1 if the message stream to the peer is up, else 0.", |peer| {
+        u64::from(peer.up)
     }),
-    ("gauge", "quorate_lane_queued_bytes", "Bytes of messages queued for the peer.", |lane| {
-        lane.queued_bytes
+    ("gauge", "quorate_lane_queued_bytes", "Bytes of messages queued for the peer.", |peer| {
+        peer.queued_bytes
     }),
     (
         "counter",
         "quorate_lane_dropped_total",
         "Messages to the peer that were dropped because its queue was full.",
-        |lane| lane.dropped,
+        |peer| peer.dropped,
     ),
-    ("counter", "quorate_lane_sent_total", "Messages sent to the peer.", |lane| lane.sent),
-    ("counter", "quorate_lane_sent_bytes_total", "Bytes of messages sent to the peer.", |lane| {
-        lane.sent_bytes
+    ("counter", "quorate_lane_sent_total", "Messages sent to the peer.", |peer| peer.sent),
+    ("counter", "quorate_lane_sent_bytes_total", "Bytes of messages sent to the peer.", |peer| {
+        peer.sent_bytes
     }),
     (
         "counter",
         "quorate_lane_withheld_total",
         "Messages not sent to the peer because it has no subscriber for them.",
-        |lane| lane.withheld,
+        |peer| peer.withheld,
     ),
     (
         "gauge",
         "quorate_lane_prunes_held",
         "Channels that this node does not send to the peer, which has no subscriber for them.",
-        |lane| lane.prunes_held,
+        |peer| peer.prunes_held,
     ),
     (
         "gauge",
         "quorate_lane_prunes_made",
         "Channels that the peer does not send to this node, which has no subscriber for them.",
-        |lane| lane.prunes_made,
+        |peer| peer.prunes_made,
     ),
     (
         "counter",
         "quorate_lane_grafts_total",
         "Times that this node asked the peer to resume sending channels.",
-        |lane| lane.grafts,
+        |peer| peer.grafts,
     ),
     (
         "counter",
         "quorate_lane_reconnects_total",
         "Times that the message stream to the peer was reopened.",
-        |lane| lane.reconnects,
+        |peer| peer.reconnects,
     ),
-    ("counter", "quorate_lane_received_total", "Messages received from the peer.", |lane| {
-        lane.received
+    ("counter", "quorate_lane_received_total", "Messages received from the peer.", |peer| {
+        peer.received
     }),
     (
         "counter",
         "quorate_lane_missed_total",
         "Messages from the peer that are known to be lost.",
-        |lane| lane.missed,
+        |peer| peer.missed,
     ),
-    ("counter", "quorate_unreliable_sent_total", "Unreliable messages sent to the peer.", |lane| {
-        lane.unreliable_sent
+    ("counter", "quorate_unreliable_sent_total", "Unreliable messages sent to the peer.", |peer| {
+        peer.unreliable_sent
     }),
     (
         "counter",
         "quorate_unreliable_unsent_total",
         "Unreliable messages not sent because the link to the peer was down or too slow.",
-        |lane| lane.unreliable_unsent,
+        |peer| peer.unreliable_unsent,
     ),
     (
         "counter",
         "quorate_unreliable_received_total",
         "Unreliable messages received from the peer, not counting stale ones.",
-        |lane| lane.unreliable_received,
+        |peer| peer.unreliable_received,
     ),
     (
         "gauge",
         "quorate_unreliable_missing",
         "Unreliable messages from the peer that have not arrived.",
-        |lane| lane.unreliable_missing,
+        |peer| peer.unreliable_missing,
     ),
     (
         "counter",
         "quorate_unreliable_stale_total",
         "Unreliable messages from the peer that were dropped because a newer one had arrived.",
-        |lane| lane.unreliable_stale,
+        |peer| peer.unreliable_stale,
     ),
 ];
 
 /// Writes one sample for each peer under the name of each metric.
-fn lanes(out: &mut String, lanes: &[PeerStreamStatus]) {
-    for (kind, name, help, value) in LANES {
+fn peer_streams(out: &mut String, peer_streams: &[PeerStreamStatus]) {
+    for (kind, name, help, value) in PEER_STREAMS {
         head(out, kind, name, help);
-        for lane in lanes {
-            sample(out, &format!("{name}{{peer=\"{}\"}}", lane.peer), value(lane));
+        for peer in peer_streams {
+            sample(out, &format!("{name}{{peer=\"{}\"}}", peer.peer), value(peer));
         }
     }
 }

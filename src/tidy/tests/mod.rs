@@ -1,20 +1,18 @@
-//! The rules held against the tree, and against violations that are planted.
-//!
-//! Owns one violation for each rule. Invariant: a rule that finds nothing planted is no rule.
+//! Runs the rules on the project, and on one planted violation for each rule.
 
 use std::path::Path;
 
 use super::*;
 
 #[test]
-fn the_house_is_tidy() {
+fn the_project_follows_the_rules() {
     let sources = read_tree(Path::new(env!("CARGO_MANIFEST_DIR")));
     assert!(
         sources.iter().any(|source| source.path == "src/tidy/mod.rs"),
         "the tree was not found"
     );
     let findings: Vec<String> = check(&sources).iter().map(ToString::to_string).collect();
-    assert!(findings.is_empty(), "{} to mend:\n{}", findings.len(), findings.join("\n"));
+    assert!(findings.is_empty(), "{} to fix:\n{}", findings.len(), findings.join("\n"));
 }
 
 /// Gives the findings of one planted file, beside a map that names `src/keyspace` only.
@@ -29,21 +27,20 @@ fn plant(path: &str, text: &str) -> String {
 fn each_rule_finds_its_planted_violation() {
     let long = format!("//! h\nfn long() {{\n{}}}\n", "    f();\n".repeat(FUNCTION_LINES_MAX));
     let tall = format!("//! h\n{}", "// line\n".repeat(FILE_LINES_MAX));
-    let machine = format!("//! h\n// {}x\n", MACHINE_PATHS[1]);
     let inner = "//! h\n\nmod a {\n    use super::super::super::node::Node;\n}";
     for (path, text, expected) in [
         ("src/keyspace/a.rs", "use crate::ids;", "a.rs:1: begin with a header"),
-        ("src/keyspace/a.rs", "//! h\nuse crate::pubsub::A;", "a.rs:2: 'keyspace' (floor 2) names"),
-        ("src/keyspace/a.rs", "//! h\nuse crate::{ids::B, node};", "names 'node' (floor 5)"),
+        ("src/keyspace/a.rs", "//! h\nuse crate::pubsub::A;", "a.rs:2: 'keyspace' (layer 2) names"),
+        ("src/keyspace/a.rs", "//! h\nuse crate::{ids::B, node};", "names 'node' (layer 5)"),
         ("src/keyspace/a.rs", "//! h\nfn f() -> crate::node::N {}", "names 'node'"),
         ("src/keyspace/a.rs", "//! h\nuse super::super::consensus::C;", "names 'consensus'"),
         ("src/keyspace/mod.rs", "//! h\nuse super::storage;", "names 'storage'"),
-        ("src/keyspace/a.rs", inner, "a.rs:4: 'keyspace' (floor 2) names 'node'"),
+        ("src/keyspace/a.rs", inner, "a.rs:4: 'keyspace' (layer 2) names 'node'"),
         ("src/keyspace/a.rs", "//! h\nuse crate::Node;", "goes through the root"),
         (
             "src/adapters/resp/a.rs",
             "//! h\nuse crate::adapters::http::S;",
-            "'adapters/http' (floor 7)",
+            "'adapters/http' (layer 7)",
         ),
         (
             "src/consensus/replica/a.rs",
@@ -55,22 +52,23 @@ fn each_rule_finds_its_planted_violation() {
             "//! h\nfn f() -> super::super::Error {}",
             "'consensus/session' names 'consensus::Error'",
         ),
-        ("src/attic/a.rs", "//! h\n", "stands on no floor"),
+        ("src/attic/a.rs", "//! h\n", "is in no layer"),
         ("src/keyspace/a.rs", "//! h\nuse quinn::Endpoint;", "'quinn' belongs to 'transport'"),
         ("bindings/a.cjs", "let a;", "begin with a header"),
         ("src/keyspace/a.rs", "//! h\nfn f(_: ring::Key) {}", "'ring' belongs to 'transport'"),
         (
             "src/node/a.rs",
             "//! h\nuse std::time::{Duration, Instant};",
-            "nobody names 'std::time::Instant'",
+            "'std::time::Instant' is not allowed",
         ),
         ("src/node/a.rs", "//! h\nuse std::{time::SystemTime, fmt};", "belongs to 'time' alone"),
         ("src/keyspace/a.rs", &long, "a.rs:2: function 'long' of 72 lines exceeds 70"),
         ("src/keyspace/a.rs", &tall, "601 lines exceed 600"),
-        ("src/keyspace/a.rs", &machine, "a.rs:2: a path of one machine"),
-        ("src/keyspace/util.rs", "//! h\n", "'util' is a drawer"),
-        ("src/keyspace/a.rs", "//! h\nmod helpers {}", "'helpers' is a drawer"),
-        ("src/error.rs", "//! h\n", "give each room its own"),
+        ("src/keyspace/a_tests.rs", "//! h\n", "in a folder named 'tests'"),
+        ("src/keyspace/tests.rs", "//! h\n", "in a folder named 'tests'"),
+        ("src/keyspace/util.rs", "//! h\n", "'util' is a catch-all"),
+        ("src/keyspace/a.rs", "//! h\nmod helpers {}", "'helpers' is a catch-all"),
+        ("src/error.rs", "//! h\n", "give each module its own"),
         ("cluster-tests/a.rs", "//! h\n#[ignore]\nfn f() {}", "a.rs:2: a test that is left out"),
         ("benches/a.rs", "//! h\nfn f() { todo!() }", "'todo!' left behind"),
         ("cluster-tests/a.mjs", "#!/usr/bin/env node\nlet a;", "begin with a header"),
@@ -89,4 +87,20 @@ fn what_is_allowed_is_left_alone() {
         fn f<'a>(c: char) -> bool { c == '\"' || c == '\\'' || a.ring::<u8>() }\n\
         mod tests { use super::*; fn g() { super::f('{'); keyspace::quinn::x(); } }\n";
     assert_eq!(plant("src/keyspace/a.rs", text), "");
+}
+
+#[test]
+fn jargon_is_found_in_what_users_read_but_not_in_released_names() {
+    for (path, text, expected) in [
+        ("docs/a.md", "# A\nOpen the `x` Door.", "a.md:2: 'door' is jargon; write 'port'"),
+        ("config/a.toml", "# All storeys", "'storeys' is jargon"),
+        ("src/cli/a.rs", "//! h\n/// The top floor", "'floor' is jargon"),
+        ("src/adapters/http/metrics.rs", "//! h\nconst A: &str = \"A lane's bytes\";", "'lane' is"),
+        ("src/adapters/http/page/a.js", "// h\nshow(`${count} lanes`);", "'lanes' is jargon"),
+    ] {
+        let found = plant(path, text);
+        assert!(found.contains(expected), "{path} with\n{text}\nfound {found}, not '{expected}'");
+    }
+    let released = "`lanes`, quorate_lane_up, status.lanes, Math.floor(x), planes, indoors";
+    assert_eq!(plant("docs/a.md", released), "");
 }
