@@ -1,36 +1,15 @@
-//! CRC64 as Redis reckons it.
-//!
-//! Owns the table and the loop. Does not know what it sums. Invariant: the sum of `123456789` is `e9c6d914c4b8d9ca`, as in Redis.
-//! Source: Redis 7.2, `crc64.c`; the polynomial is that of D. Jones.
+//! Redis' CRC64, the checksum of `DUMP` payloads and RDB files.
 
-/// The reversed polynomial.
-const POLYNOMIAL: u64 = 0x95ac_9329_ac4b_c9b5;
+use crc::{CRC_64_REDIS, Crc, Table};
 
-static TABLE: [u64; 256] = table();
+static REDIS: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 
-const fn table() -> [u64; 256] {
-    let mut table = [0_u64; 256];
-    let (mut byte, mut number) = (0, 0_u64);
-    while byte < 256 {
-        let mut sum = number;
-        let mut bit = 0;
-        while bit < 8 {
-            sum = if sum & 1 == 1 { (sum >> 1) ^ POLYNOMIAL } else { sum >> 1 };
-            bit += 1;
-        }
-        table[byte] = sum;
-        byte += 1;
-        number += 1;
-    }
-    table
-}
-
-/// Gives the checksum of `bytes`, going on from that of what came before them; begin with zero.
+/// Continues the checksum `before` over `bytes`. The checksum of no bytes is zero.
 pub(super) fn crc64(before: u64, bytes: &[u8]) -> u64 {
-    bytes.iter().fold(before, |sum, byte| {
-        let [low, ..] = sum.to_le_bytes();
-        TABLE[usize::from(low ^ byte)] ^ (sum >> 8)
-    })
+    // The algorithm is reflected, so the crate reverses the bits of an initial value.
+    let mut digest = REDIS.digest_with_initial(before.reverse_bits());
+    digest.update(bytes);
+    digest.finalize()
 }
 
 #[cfg(test)]
