@@ -110,9 +110,9 @@ impl Meeting<'_> {
                 return self.join(&members).await;
             }
         }
-        // Who has the door may be the last one, who saves the state.
+        // The holder of the entry lock may be the last member, which saves the state.
         if let Some(_turn) = self.place.turn(Share::Alone)?
-            && let Some(_door) = self.place.door()?
+            && let Some(_entry_lock) = self.place.entry_lock()?
             && self.members()?.is_empty()
         {
             return self.form().await.map(Some);
@@ -210,7 +210,7 @@ impl Meeting<'_> {
     /// Becomes a member of the cluster that this node has joined, unless its last process has ended since then: its saved state or
     /// its journal has all that was acknowledged, this node perhaps not. Tells whether it did.
     async fn enter(&self, node: &Node, secret: Option<Secret>) -> Result<bool, Error> {
-        let _door = self.door().await?;
+        let _entry_lock = self.entry_lock().await?;
         if self.members()?.is_empty()
             && (self.place.saved(self.keep_state)?.is_some()
                 || !self.place.young_journals(self.keep_state).is_empty())
@@ -222,10 +222,10 @@ impl Meeting<'_> {
         Ok(true)
     }
 
-    async fn door(&self) -> Result<Turn, Error> {
+    async fn entry_lock(&self) -> Result<Turn, Error> {
         loop {
-            if let Some(door) = self.place.door()? {
-                return Ok(door);
+            if let Some(entry_lock) = self.place.entry_lock()? {
+                return Ok(entry_lock);
             }
             if self.is_late() {
                 return Err(self.late()?);

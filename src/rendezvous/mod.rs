@@ -9,7 +9,7 @@
 //! <folder of the user>/<name of the cluster>/
 //!   secret               what proves that a process belongs to the cluster, made once
 //!   turn                 alone: who forms a cluster; together: those who join it
-//!   door                 alone: who becomes a member, or leaves; the last to leave has both until the state is saved
+//!   door                 the entry lock; alone: who becomes a member, or leaves; the last to leave has both until the state is saved
 //!   state                what the last process saved for the next one, as a backup; or the marker of `fence`
 //!   state.damaged/       from feature level 3 on, keeps release 0.2.0 from starting; see `fence`
 //!   <node id>.<n>.*      the journal of a voter, for the case that all processes are killed

@@ -16,7 +16,7 @@ use crate::transport::Secret;
 
 const SECRET: &str = "secret";
 const TURN: &str = "turn";
-const DOOR: &str = "door";
+const ENTRY_LOCK: &str = "door";
 const ENDING: &str = ".member";
 const STARTED: &str = ".address";
 const FIRST_LINE: &str = "quorate 1";
@@ -61,9 +61,9 @@ impl MeetingPlace {
         Ok(self.0.turn(TURN, share)?)
     }
 
-    /// Takes the door, if it is free now: who has it may become a member, or cease to be one.
-    pub(super) fn door(&self) -> Result<Option<Turn>, Error> {
-        Ok(self.0.turn(DOOR, Share::Alone)?)
+    /// Takes the entry lock if it is free. Only its holder may join or leave.
+    pub(super) fn entry_lock(&self) -> Result<Option<Turn>, Error> {
+        Ok(self.0.turn(ENTRY_LOCK, Share::Alone)?)
     }
 
     /// The secret, if one was made.

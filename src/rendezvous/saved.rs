@@ -24,7 +24,7 @@ pub(super) const STATE: &str = "state";
 pub(super) const SIZE_MAX: ByteSize = ByteSize::gib(1);
 
 impl MeetingPlace {
-    /// Writes the state that comes in pieces; gives its size. For a process that has the door.
+    /// Writes the state that comes in pieces; gives its size. The caller holds the entry lock.
     pub(super) async fn save(
         &self,
         level: Level,

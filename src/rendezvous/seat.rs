@@ -28,8 +28,8 @@ const LOOK: Duration = Duration::from_millis(10);
 const JOINERS_MAX: Duration = Duration::from_millis(300);
 /// How long it waits for those that began to leave before it.
 const LEAVERS_MAX: Duration = Duration::from_millis(2_500);
-/// How long one that nobody took over from waits for the door.
-const DOOR_MAX: Duration = Duration::from_millis(300);
+/// How long a leaving member without a successor waits for the entry lock.
+const ENTRY_LOCK_WAIT_MAX: Duration = Duration::from_millis(300);
 /// How often a member looks whether its files are there.
 const LOOK_AT_FILES: Duration = Duration::from_secs(10);
 /// After how long it writes them again all the same: sweepers of temporary files take what is days old, all of it at once.
@@ -66,7 +66,7 @@ enum Part {
     /// It leaves and nobody stays. Nobody forms a cluster or becomes a member meanwhile.
     Last {
         #[expect(dead_code, reason = "it is held, not used")]
-        door: Turn,
+        entry_lock: Turn,
         /// None when somebody was joining for too long.
         turn: Option<Turn>,
     },
@@ -136,7 +136,7 @@ impl Seat {
         let Inner { place, node, address, .. } = &*self.0;
         let began = Instant::now();
         loop {
-            if let Some(door) = place.door()? {
+            if let Some(entry_lock) = place.entry_lock()? {
                 if self.does_another_stay()? {
                     place.show_leaving(*node, *address)?;
                     return Ok(Part::Leaving);
@@ -144,7 +144,7 @@ impl Seat {
                 let turn = place.turn(Share::Alone)?;
                 if turn.is_some() || began.elapsed() > JOINERS_MAX {
                     self.withdraw();
-                    return Ok(Part::Last { door, turn });
+                    return Ok(Part::Last { entry_lock, turn });
                 }
             } else if began.elapsed() > JOINERS_MAX + LEAVERS_MAX {
                 // Another one is the last for too long; it has what this one has.
@@ -155,7 +155,7 @@ impl Seat {
         }
     }
 
-    /// Tells whether a member lives that does not leave. For one that has the door.
+    /// Tells whether a member lives that does not leave. The caller holds the entry lock.
     fn does_another_stay(&self) -> Result<bool, Error> {
         let Inner { place, locks, node, .. } = &*self.0;
         let members = place.members(locks)?;
@@ -166,15 +166,15 @@ impl Seat {
     async fn look_again(&self) -> Result<Part, Error> {
         let began = Instant::now();
         loop {
-            if let Some(door) = self.0.place.door()? {
+            if let Some(entry_lock) = self.0.place.entry_lock()? {
                 if self.does_another_stay()? {
                     break;
                 }
                 tracing::info!(node = %self.0.node, "the processes that were expected to stay are gone; this node is the last one");
                 self.withdraw();
-                return Ok(Part::Last { door, turn: self.0.place.turn(Share::Alone)? });
+                return Ok(Part::Last { entry_lock, turn: self.0.place.turn(Share::Alone)? });
             }
-            if began.elapsed() > DOOR_MAX {
+            if began.elapsed() > ENTRY_LOCK_WAIT_MAX {
                 // Who has it is the last one, or begins a cluster.
                 break;
             }

@@ -18,7 +18,7 @@ const PASSED_ON: [&str; 4] = ["forwarded", "x-forwarded-for", "x-real-ip", "via"
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Caller {
     address: IpAddr,
-    /// The one address of this machine at which the door listens. Where it listens at all, `127.0.0.1` is among them; and in
+    /// The one address of this machine at which the port listens. Where it listens at all, `127.0.0.1` is among them; and in
     /// containers whose ports a program passes on, all callers may seem to call from the address that they call.
     called: Option<IpAddr>,
 }
@@ -62,7 +62,7 @@ fn host(headers: &HeaderMap) -> Option<&str> {
     }
 }
 
-/// Tells whether this door was asked for by a name that no other site can have.
+/// Tells whether this port was asked for by a name that no other site can have.
 pub(super) fn has_plain_host(headers: &HeaderMap) -> bool {
     host(headers).is_some_and(is_unmistakable)
 }

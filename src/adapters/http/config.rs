@@ -1,4 +1,4 @@
-//! The settings of the HTTP door.
+//! The settings of the HTTP port.
 //!
 //! Owns `[http]`. Invariant: without a word it is open to this machine only.
 
@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// `[http]`: the door for the page, health, status and metrics.
+/// `[http]`: the port for the page, health, status and metrics.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// Whether the door opens. Default true.
+    /// Whether the port is opened. Default true.
     pub enabled: bool,
     /// The TCP address. Default `127.0.0.1:7380`. Port 0 takes any free one. Only the page asks for a password: on an address
     /// that others reach, they can read the names and addresses of all nodes. From this machine it also takes POST /recover and GET /backup.

@@ -76,7 +76,7 @@ pub(super) struct BoundedStream {
 }
 
 impl BoundedStream {
-    /// The address of this machine that was called, if the door listens there alone.
+    /// The address of this machine that was called, if the port listens there alone.
     pub(super) const fn called(&self) -> Option<IpAddr> {
         self.called
     }

@@ -1,4 +1,4 @@
-//! The HTTP door: a page that shows the cluster, health, status, and figures for Prometheus.
+//! The HTTP port: a page that shows the cluster, health, status, and figures for Prometheus.
 //!
 //! Owns the paths and `axum`. Changes nothing in the node, but for what `recover` and `follow` say. Invariant: bounded in connections, in time and in
 //! request size; what changes the node or gives its data out is asked from this machine alone.
@@ -41,14 +41,14 @@ use crate::node::status::{self, Status};
 /// Asks the node how it is; cheap, and never waits.
 type Ask = Arc<dyn Fn() -> Status + Send + Sync>;
 
-/// An open HTTP door. It closes when this is dropped.
+/// An open HTTP port. It closes when this is dropped.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
     task: JoinHandle<io::Result<()>>,
 }
 
-/// Why the door cannot open.
+/// Why the port cannot open.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// Its address cannot be had: it is taken, or not of this machine. Somebody must change `http.listen`.
@@ -62,7 +62,7 @@ pub enum Error {
 }
 
 impl Server {
-    /// Opens the door of `node`.
+    /// Opens the port of `node`.
     ///
     /// # Errors
     /// When the address cannot be had.
@@ -71,7 +71,7 @@ impl Server {
     }
 
     /// The same for a node that may have a bridge, which `/follow` then shows and steers.
-    // A plain function, so that the door is compiled here once and not again in each program.
+    // A plain function, so that the port is compiled here once and not again in each program.
     #[must_use]
     pub fn bind_with(
         node: Node,

@@ -23,7 +23,7 @@ type Answer = Pin<Box<dyn Future<Output = Result<Recovered, Refusal>> + Send>>;
 /// Has the node recover.
 pub(super) type Recover = Arc<dyn Fn() -> Answer + Send + Sync>;
 
-/// The header by which the one who asks shows that it means this door.
+/// The header by which a caller confirms that it means this port.
 pub(super) const HEADER: &str = "quorate-recover";
 
 /// Makes the path.

@@ -12,7 +12,7 @@ use crate::command::arguments::Arguments;
 use crate::command::table::{self, Spec};
 use crate::command::{Command, Error, unknown_command};
 
-/// How many words a command may have that the door answers in one go.
+/// How many words a command may have that the port answers in one go.
 const WORDS_MAX: usize = 4_096;
 
 /// Where a command goes.
@@ -20,8 +20,8 @@ const WORDS_MAX: usize = 4_096;
 pub(super) enum Route {
     /// To the node.
     Keyspace(&'static Spec),
-    /// Into the door itself.
-    Door(&'static Row),
+    /// The port answers it itself.
+    Port(&'static Row),
 }
 
 impl Route {
@@ -29,7 +29,7 @@ impl Route {
     pub(super) const fn name(&self) -> &'static str {
         match self {
             Self::Keyspace(spec) => spec.name,
-            Self::Door(row) => row.name,
+            Self::Port(row) => row.name,
         }
     }
 }
@@ -66,7 +66,7 @@ impl Connection {
     fn refusal(&self, route: &Route) -> Option<String> {
         let row = match route {
             Route::Keyspace(_) => None,
-            Route::Door(row) => Some(*row),
+            Route::Port(row) => Some(*row),
         };
         if !self.is_authenticated && !row.is_some_and(|row| row.has(commands::ALWAYS)) {
             return Some("NOAUTH Authentication required.".to_owned());
@@ -96,7 +96,7 @@ impl Connection {
 
     /// Tells whether the command is queued, as MULTI is open.
     pub(super) fn queues(&self, route: Route) -> bool {
-        let is_unqueued = matches!(route, Route::Door(row) if row.has(commands::UNQUEUED));
+        let is_unqueued = matches!(route, Route::Port(row) if row.has(commands::UNQUEUED));
         self.transaction.is_some() && !is_unqueued
     }
 
@@ -115,9 +115,9 @@ impl Connection {
     }
 }
 
-/// The refusal of more words than the door goes through in one go.
+/// The refusal of more words than the port goes through in one go.
 fn many_words(route: &Route, words: &[Bytes]) -> Option<String> {
-    let Route::Door(row) = route else { return None };
+    let Route::Port(row) = route else { return None };
     let count = words.len();
     let name = row.name;
     (count > WORDS_MAX && !row.has(commands::MANY))
@@ -136,5 +136,5 @@ fn route(words: &[Bytes]) -> Result<Route, String> {
     if spec.parse.is_some() {
         return Ok(Route::Keyspace(spec));
     }
-    commands::find(spec.name).map(Route::Door).ok_or_else(|| unknown_command(words))
+    commands::find(spec.name).map(Route::Port).ok_or_else(|| unknown_command(words))
 }

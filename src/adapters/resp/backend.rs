@@ -1,4 +1,4 @@
-//! What the door needs of a node, so that it can be tested against another one.
+//! What the port needs of a node, so that it can be tested against another one.
 //!
 //! Owns the trait and nothing that happens behind it. Invariant: it mirrors [`Node`], name by name.
 
@@ -34,7 +34,7 @@ pub(super) struct Facts {
     pub(super) members: usize,
 }
 
-/// What a door asks of a node: see the methods of [`Node`].
+/// What a port asks of a node: see the methods of [`Node`].
 #[async_trait]
 pub(super) trait Backend: Discovery + Send + Sync + 'static {
     /// Waits until every other node publishes to this one.

@@ -164,7 +164,7 @@ impl Driver {
     pub(super) async fn await_pause(&mut self, route: Route) -> Result<(), End> {
         let writes = match route {
             Route::Keyspace(spec) => spec.has("write") || matches!(spec.name, "eval" | "evalsha"),
-            Route::Door(row) => match row.name {
+            Route::Port(row) => match row.name {
                 // Nobody could end the pause.
                 "client|pause" | "client|unpause" => return Ok(()),
                 "exec" => self.connection.transaction.as_ref().is_some_and(Transaction::writes),
@@ -178,7 +178,7 @@ impl Driver {
             let Some(until) = shared.pause.holds(writes) else { break };
             tokio::select! {
                 biased;
-                // The sender lives as long as the door.
+                // The sender lives as long as the port.
                 _changed = seen.changed() => {}
                 () = sleep_until(until) => {}
                 pumped = self.pump(true) => pumped?,

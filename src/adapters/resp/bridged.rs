@@ -1,7 +1,7 @@
 //! A connection at a node that has a bridge to a Redis.
 //!
 //! Owns which commands go to Redis while that takes the writes: those on keys, and the few that are named here. Logins and
-//! subscriptions stay at the door, so no client is disconnected when the side changes. Invariant: a pass is never held while the door
+//! subscriptions stay at the port, so no client is disconnected when the side changes. Invariant: a pass is never held while the port
 //! waits for a client to read.
 
 use bytes::Bytes;
@@ -10,7 +10,7 @@ use super::connection::Connection;
 use super::drive::{Driver, End};
 use crate::bridge::{Pass, Proxy, Verbatim};
 
-/// Commands of the door for which Redis knows better.
+/// The port's own commands that Redis should answer instead.
 const FORWARDED: [&str; 4] = ["pubsub|channels", "pubsub|numsub", "script|kill", "spublish"];
 
 impl Connection {
@@ -31,7 +31,7 @@ impl Connection {
 }
 
 impl Driver {
-    /// Has Redis answer a command of the door, if it should. Tells whether it did.
+    /// Has Redis answer a command of the port, if it should. Tells whether it did.
     pub(super) async fn forward(
         &mut self,
         name: &str,

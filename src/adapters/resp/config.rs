@@ -1,6 +1,6 @@
-//! The settings of the Redis door.
+//! The settings of the Redis port.
 //!
-//! Owns `[resp]`. Does not open anything. Invariant: without a word the door is open to this machine only; each limit is
+//! Owns `[resp]`. Does not open anything. Invariant: without a word the port is open to this machine only; each limit is
 //! enforced where its key says.
 
 use std::net::SocketAddr;
@@ -13,11 +13,11 @@ use serde::{Deserialize, Serialize};
 pub use crate::node::config::Password;
 use crate::pubsub::QueueLimits;
 
-/// `[resp]`: the door for Redis clients.
+/// `[resp]`: the port for Redis clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// Whether the door opens. Default true.
+    /// Whether the port is opened. Default true.
     pub enabled: bool,
     /// The TCP address. Default `127.0.0.1:6379`. Port 0 takes any free one. An address that other machines reach is
     /// refused without a password.
@@ -82,7 +82,7 @@ pub struct Config {
     /// longer. Lowered: slow networks end connections.
     #[serde(with = "crate::time::duration_text")]
     pub timeout_write: Duration,
-    /// The address that clients find this door under when they ask another node for one (SENTINEL, CLUSTER). Port 0 stands for
+    /// The address under which clients find this listener when they ask another node for one (SENTINEL, CLUSTER). Port 0 stands for
     /// the port of `listen`. Other nodes must reach it, too, or they do not name it. Default none: `listen` or, where that is every address, the one that other nodes use.
     pub advertise: Option<SocketAddr>,
     /// The one name of a master that SENTINEL knows. Default none: any name is that of the same master.

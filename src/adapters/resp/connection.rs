@@ -25,7 +25,7 @@ use crate::resp::{Encoder, Version};
 
 /// How many bytes may wait for the socket before messages wait in their queue instead. With a message of usual size behind
 /// it, it fits the buffer that an idle connection keeps, so that a busy one does not get a new one for each write.
-const PUSH_ROOM: usize = 48 * 1024;
+const PUSH_SPACE: usize = 48 * 1024;
 
 /// The state of one connection.
 pub(super) struct Connection {
@@ -120,7 +120,7 @@ impl Connection {
         all
     }
 
-    /// Runs a command of the door. What it writes counts as in [`Connection::answer`]; but EXEC counts by itself, and what a client
+    /// Runs a command of the port. What it writes counts as in [`Connection::answer`]; but EXEC counts by itself, and what a client
     /// listens to it is told in any case.
     pub(super) async fn run(&mut self, row: &Row, words: &[Bytes], before: usize) -> usize {
         let (mark, start) = (self.out.mark(), self.out.len());
@@ -205,7 +205,7 @@ impl Connection {
         self.out.add_bytes(deferred);
     }
 
-    /// Writes lines of MONITOR, as far as there is room.
+    /// Writes lines of MONITOR, as far as there is space.
     pub(super) fn push_lines(&mut self, first: &str) {
         self.reply().status(first);
         while self.may_push()
@@ -218,21 +218,21 @@ impl Connection {
     /// Tells whether messages may be written: while much waits for the socket they stay in their queue, whose limits and
     /// policies are for them.
     pub(super) fn may_push(&self) -> bool {
-        self.out.len() < PUSH_ROOM
+        self.out.len() < PUSH_SPACE
     }
 
-    /// Writes the messages that are here, as far as there is room.
+    /// Writes the messages that are here, as far as there is space.
     pub(super) fn push_waiting(&mut self) -> Result<(), ListenError> {
         let mut taken = std::mem::take(&mut self.taken);
         while let Some(subscriber) = &self.listening.subscriber
             && self.may_push()
         {
-            let room = PUSH_ROOM.saturating_sub(self.out.len());
-            if subscriber.try_receive_many(&mut taken, room as u64)? == 0 {
+            let space = PUSH_SPACE.saturating_sub(self.out.len());
+            if subscriber.try_receive_many(&mut taken, space as u64)? == 0 {
                 break;
             }
             if self.out.is_empty() && taken.len() > 1 {
-                self.out.reserve(PUSH_ROOM);
+                self.out.reserve(PUSH_SPACE);
             }
             taken.drain(..).for_each(|delivery| self.push(&delivery));
         }

@@ -1,6 +1,6 @@
-//! Where clients find the doors of the other nodes, and what those who follow one of them are told.
+//! Where clients find the ports of the other nodes, and what those who follow one of them are told.
 //!
-//! Owns the address that this door tells, the choice of the node that SENTINEL names, and the message `+switch-master`. Does
+//! Owns the address that this port tells, the choice of the node that SENTINEL names, and the message `+switch-master`. Does
 //! not know which nodes serve: `node` does. Invariant: a node that is named has just answered, or is this one.
 
 use std::collections::BTreeSet;
@@ -17,14 +17,14 @@ use tokio::time::{Instant, timeout};
 
 use super::config::Config;
 use super::server::Shared;
-use crate::node::{Door, Node};
+use crate::node::{Node, RedisEndpoint};
 
 /// The name that clients give their master when nobody has chosen another.
 const MASTER: &[u8] = b"mymaster";
 /// How many names of masters are remembered, and how long one may be.
 const NAMES_MAX: usize = 64;
 const NAME_BYTES_MAX: usize = 256;
-/// How long a door may take to answer.
+/// How long a port may take to answer.
 const ANSWER_MAX: Duration = Duration::from_millis(200);
 
 /// What discovery asks of a node: see the methods of [`Node`].
@@ -36,11 +36,11 @@ pub(super) trait Discovery {
     /// After how long a node that is silent is taken for dead.
     fn silence_max(&self) -> Duration;
 
-    async fn tell_door(&self, address: Option<SocketAddr>);
+    async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>);
 
-    async fn all_doors(&self) -> Vec<Door>;
+    async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint>;
 
-    async fn doors_other_than(&self, known: &[Door]) -> Vec<Door>;
+    async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint>;
 
     /// Gives a message to the listeners of this node alone.
     fn announce(&self, channel: &[u8], payload: Bytes);
@@ -56,16 +56,16 @@ impl Discovery for Node {
         self.settings().duration(crate::command::settings::Setting::SessionTimeout)
     }
 
-    async fn tell_door(&self, address: Option<SocketAddr>) {
-        self.tell_door(address).await;
+    async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
+        self.advertise_redis_endpoint(address).await;
     }
 
-    async fn all_doors(&self) -> Vec<Door> {
-        self.all_doors().await
+    async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint> {
+        self.all_redis_endpoints().await
     }
 
-    async fn doors_other_than(&self, known: &[Door]) -> Vec<Door> {
-        self.doors_other_than(known).await
+    async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
+        self.redis_endpoints_other_than(known).await
     }
 
     fn announce(&self, channel: &[u8], payload: Bytes) {
@@ -105,51 +105,52 @@ impl Masters {
     }
 }
 
-/// The last look at which doors answer.
+/// The last look at which ports answer.
 #[derive(Default)]
 pub(super) struct Look {
     looked: tokio::sync::Mutex<Option<Looked>>,
-    /// The doors that answered then, or those that serve if they have changed since.
-    last: Mutex<Vec<Door>>,
+    /// The ports that answered then, or those that serve if they have changed since.
+    last: Mutex<Vec<RedisEndpoint>>,
 }
 
 impl Look {
-    /// The doors that serve, as far as that is known without waiting.
-    pub(super) fn last(&self) -> Vec<Door> {
+    /// The ports that serve, as far as that is known without waiting.
+    pub(super) fn last(&self) -> Vec<RedisEndpoint> {
         self.last.lock().clone()
     }
 }
 
 struct Looked {
     began: Instant,
-    tried: Vec<Door>,
-    answered: Vec<Door>,
+    tried: Vec<RedisEndpoint>,
+    answered: Vec<RedisEndpoint>,
 }
 
-/// The doors of the nodes that serve and answer, the one that SENTINEL names first. A death may be known a while later than a client
-/// sees it, so each other door is tried. One look serves all who asked before it began: node-redis 5 waits for ever for a master that was
+/// The ports of the nodes that serve and answer, the one that SENTINEL names first. A death may be known a while later than a client
+/// sees it, so each other port is tried. One look serves all who asked before it began: node-redis 5 waits for ever for a master that was
 /// named and is dead.
-pub(super) async fn serving(shared: &Shared) -> Vec<Door> {
+pub(super) async fn serving(shared: &Shared) -> Vec<RedisEndpoint> {
     serving_within(shared, Duration::ZERO).await
 }
 
 /// The same, but a look that began up to `age_max` ago serves too.
-pub(super) async fn serving_within(shared: &Shared, age_max: Duration) -> Vec<Door> {
+pub(super) async fn serving_within(shared: &Shared, age_max: Duration) -> Vec<RedisEndpoint> {
     let asked = Instant::now();
-    let doors = shared.backend.all_doors().await;
+    let endpoints = shared.backend.all_redis_endpoints().await;
     let mut last = shared.look.looked.lock().await;
     if let Some(look) = &*last
         && asked.saturating_duration_since(look.began) <= age_max
-        && look.tried == doors
+        && look.tried == endpoints
     {
         return look.answered.clone();
     }
     let began = Instant::now();
-    let tries = doors.iter().map(async |door| door.is_own || answers(door.address).await);
+    let tries =
+        endpoints.iter().map(async |endpoint| endpoint.is_own || answers(endpoint.address).await);
     let mut answers = join_all(tries).await.into_iter();
-    let tried = doors.clone();
-    let answered: Vec<Door> =
-        doors.into_iter().filter(|_| answers.next().unwrap_or_default()).collect();
+    let tried = endpoints.clone();
+    let answered: Vec<RedisEndpoint> =
+        endpoints.into_iter().filter(|_| answers.next().unwrap_or_default()).collect();
     shared.look.last.lock().clone_from(&answered);
     *last = Some(Looked { began, tried, answered: answered.clone() });
     answered
@@ -159,17 +160,17 @@ async fn answers(address: SocketAddr) -> bool {
     matches!(timeout(ANSWER_MAX, TcpStream::connect(address)).await, Ok(Ok(_)))
 }
 
-/// Tells the other nodes where this door is, and the listeners of this node when the master changes. Runs until it is dropped.
+/// Tells the other nodes where this port is, and the listeners of this node when the master changes. Runs until it is dropped.
 pub(super) async fn run(shared: Arc<Shared>) {
     let backend = &shared.backend;
     let address = advertised(&shared.config, shared.address, backend.cluster_ip());
-    backend.tell_door(Some(address)).await;
-    let mut doors = Vec::new();
+    backend.advertise_redis_endpoint(Some(address)).await;
+    let mut endpoints = Vec::new();
     let mut master: Option<SocketAddr> = None;
     loop {
-        doors = backend.doors_other_than(&doors).await;
-        shared.look.last.lock().clone_from(&doors);
-        let Some(first) = doors.first().map(|door| door.address) else { continue };
+        endpoints = backend.redis_endpoints_other_than(&endpoints).await;
+        shared.look.last.lock().clone_from(&endpoints);
+        let Some(first) = endpoints.first().map(|endpoint| endpoint.address) else { continue };
         if let Some(before) = master.replace(first)
             && before != first
         {
@@ -191,7 +192,7 @@ fn tell_switch(shared: &Shared, before: SocketAddr, now: SocketAddr) {
     }
 }
 
-/// The address that clients of other nodes are told: the configured one, or where the door is open. A door that is open on all
+/// The address that clients of other nodes are told: the configured one, or that of the listener. A listener that is open on all
 /// addresses is reached by the one that the cluster uses.
 fn advertised(config: &Config, open: SocketAddr, cluster: IpAddr) -> SocketAddr {
     match config.advertise {

@@ -6,7 +6,7 @@
 //!
 //! ```text
 //! bytes → requests → [keyspace commands: one batch] → node → replies → bytes
-//!                    [door commands: alone, after the batch before them]
+//!                    [port commands: alone, after the batch before them]
 //! subscriber → pushes ────────────────────────────────────────↑
 //! ```
 
@@ -211,15 +211,15 @@ impl Driver {
                 }
                 self.take_for_node(spec.name, made, verbatim, bytes, is_silent).await
             }
-            Route::Door(row) if is_queued => {
-                self.queue(Queued::Door(row, words), bytes, is_silent).await
+            Route::Port(row) if is_queued => {
+                self.queue(Queued::Port(row, words), bytes, is_silent).await
             }
-            Route::Door(Row { run: Run::Publish(kind), .. }) => {
+            Route::Port(Row { run: Run::Publish(kind), .. }) => {
                 self.publish(*kind, words, is_silent).await
             }
-            Route::Door(Row { run: Run::Request, .. }) => self.ask(&words, is_silent).await,
-            Route::Door(row) => {
-                self.run_in_door(row, &words, is_silent).await?;
+            Route::Port(Row { run: Run::Request, .. }) => self.ask(&words, is_silent).await,
+            Route::Port(row) => {
+                self.run_in_port(row, &words, is_silent).await?;
                 self.connection.turn.discard(words).await;
                 Ok(())
             }
@@ -307,7 +307,7 @@ impl Driver {
         self.flush_if_full().await
     }
 
-    async fn run_in_door(
+    async fn run_in_port(
         &mut self,
         row: &'static Row,
         words: &[Bytes],

@@ -49,8 +49,8 @@ impl Driver {
         let connection = &self.connection;
         let config = &connection.shared.config;
         let is_listening = connection.listening.is_any();
-        let has_room = !is_blocked || self.wire.waiting() < BLOCKED_INPUT_MAX;
-        let reads = connection.out.len() < OUTPUT_HIGH && has_room;
+        let has_space = !is_blocked || self.wire.waiting() < BLOCKED_INPUT_MAX;
+        let reads = connection.out.len() < OUTPUT_HIGH && has_space;
         let (writes, may_push) = (!connection.out.is_empty(), connection.may_push());
         let (idle, stall) = (config.timeout_idle, config.timeout_write);
         let may_idle = idle.is_zero() || is_blocked || is_listening || connection.monitor.is_some();

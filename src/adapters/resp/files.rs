@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::timeout;
 
-/// How many descriptors clients leave to the node: for its log and snapshots, its sockets, and the connections of the HTTP door.
+/// How many descriptors clients leave to the node: for its log and snapshots, its sockets, and the connections of the HTTP port.
 const KEPT: u64 = 128;
 /// How long to wait for a client that was there a moment ago.
 const PATIENCE: Duration = Duration::from_millis(100);

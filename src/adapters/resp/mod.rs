@@ -1,4 +1,4 @@
-//! The Redis door: any Redis client, at any node.
+//! The Redis port: any Redis client, at any node.
 //!
 //! Owns the listener, the connections, their order, limits and passwords, and the commands that need no replicated data.
 //! Does not parse the protocol (`resp`) and does not know what a command on the keyspace does (`command`, `keyspace`).

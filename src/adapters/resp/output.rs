@@ -68,7 +68,7 @@ impl Output {
         self.tail.unsplit(bytes);
     }
 
-    /// Makes room for that many bytes of small replies.
+    /// Makes space for that many bytes of small replies.
     pub(super) fn reserve(&mut self, bytes: usize) {
         self.tail.reserve(bytes);
     }

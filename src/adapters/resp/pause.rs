@@ -11,7 +11,7 @@ use tokio::time::Instant;
 /// The longest pause: for ever, as far as anybody can tell.
 const LONGEST: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
-/// The pause of one door.
+/// The pause of one port.
 #[derive(Debug, Default)]
 pub(super) struct Pause {
     /// Whether there may be one, to be looked at with every command.

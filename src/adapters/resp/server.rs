@@ -1,7 +1,7 @@
-//! The listener: opens the door, lets clients in, and closes it.
+//! The listener: opens the port, lets clients in, and closes it.
 //!
 //! Owns what all connections share, and their tasks. Does not talk to a client but to turn it away. Invariant: when
-//! `shutdown` has returned, no task and no socket of the door is left.
+//! `shutdown` has returned, no task and no socket of the port is left.
 
 use std::io;
 use std::net::SocketAddr;
@@ -39,12 +39,12 @@ use crate::time::beat;
 /// The version that is claimed: what clients may rely on is that of Redis 7.2.
 pub(super) const REDIS_VERSION: &str = "7.2.5";
 
-/// How long connections may take to end when the door closes.
+/// How long connections may take to end when the port closes.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(1);
 /// How long accepting pauses when the system cannot let anyone in.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
-/// Why the door cannot open. Somebody must change the configuration.
+/// Why the port cannot open. Somebody must change the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The address cannot be had: it is taken, or not of this machine.
@@ -77,7 +77,7 @@ pub enum Error {
     EmptyPassword,
 }
 
-/// What all connections of one door share.
+/// What all connections of one port share.
 pub(super) struct Shared {
     pub(super) backend: Arc<dyn Backend>,
     pub(super) bridge: Option<Bridge>,
@@ -98,7 +98,7 @@ pub(super) struct Shared {
     pub(super) look: Look,
 }
 
-/// An open door for Redis clients. It closes when this is dropped.
+/// An open port for Redis clients. It closes when this is dropped.
 #[derive(Debug)]
 pub struct Server {
     address: SocketAddr,
@@ -107,7 +107,7 @@ pub struct Server {
 }
 
 impl Server {
-    /// Opens the door at `config.listen`.
+    /// Opens the port at `config.listen`.
     ///
     /// # Errors
     /// When the address cannot be had, or is reached by other machines without a password; when the password's file
@@ -117,7 +117,7 @@ impl Server {
     }
 
     /// The same for a node that may have a bridge. Commands on keys go to Redis while that takes the writes.
-    // A plain function, so that the door is compiled here once and not again in each program.
+    // A plain function, so that the port is compiled here once and not again in each program.
     #[must_use]
     pub fn bind_with(
         node: Node,
@@ -188,7 +188,7 @@ impl Server {
         self.address
     }
 
-    /// Closes the door: no one is let in any more, and connections end, with replies that are under way cut off after a
+    /// Closes the port: no new client is accepted, and connections end, with replies that are under way cut off after a
     /// second.
     pub async fn shutdown(mut self) {
         drop(self.stop.take());
@@ -211,8 +211,8 @@ impl Config {
         if self.enabled { files::needed(self.clients_max) } else { 0 }
     }
 
-    /// Checks what can be checked before the door opens: the password, and that there is one where other machines reach
-    /// the door.
+    /// Checks what can be checked before the port opens: the password, and that there is one where other machines reach
+    /// the port.
     ///
     /// # Errors
     /// [`Error::Exposed`], [`Error::PasswordFile`] or [`Error::EmptyPassword`].

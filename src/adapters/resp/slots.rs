@@ -13,7 +13,7 @@ use super::discovery::serving_within;
 use super::server::Shared;
 use super::turn::TimeSlice;
 use crate::command::{Command, DatabaseCommand, Operation, Reply, Request};
-use crate::node::{self, Door};
+use crate::node::{self, RedisEndpoint};
 
 pub(super) const SLOTS: usize = 16_384;
 
@@ -56,9 +56,9 @@ pub(super) struct Share {
 impl Share {
     const ALL: Self = Self { place: Some(0), count: 1 };
 
-    fn among(doors: &[Door]) -> Self {
-        let place = doors.iter().position(|door| door.is_own);
-        if doors.is_empty() { Self::ALL } else { Self { place, count: doors.len() } }
+    fn among(endpoints: &[RedisEndpoint]) -> Self {
+        let place = endpoints.iter().position(|endpoint| endpoint.is_own);
+        if endpoints.is_empty() { Self::ALL } else { Self { place, count: endpoints.len() } }
     }
 
     /// The share that CLUSTER SLOTS gives this node now.

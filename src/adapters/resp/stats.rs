@@ -1,4 +1,4 @@
-//! The counters of the door, for INFO.
+//! The counters of the port, for INFO.
 //!
 //! Owns their meaning. Invariant: they only grow, until CONFIG RESETSTAT sets them to zero.
 

@@ -1,6 +1,6 @@
 //! What a client queues between MULTI and EXEC.
 //!
-//! Owns the queue, its limits, and how it splits into one indivisible request for the node and what the door does by
+//! Owns the queue, its limits, and how it splits into one indivisible request for the node and what the port does by
 //! itself. Invariant: all commands on the keyspace of one EXEC are one [`Request::Transaction`].
 
 use bytes::Bytes;
@@ -30,8 +30,8 @@ pub(super) enum Queued {
     Command(Command, Option<Verbatim>),
     /// Its words do not fit, which EXEC tells in its place.
     Refused(Error),
-    /// For the door.
-    Door(&'static Row, Vec<Bytes>),
+    /// For the port.
+    Port(&'static Row, Vec<Bytes>),
     /// A message for the transaction's log entry.
     Message(Draft),
     /// A `RESTORE` of this key with a mistake; see `restore.rs`.
@@ -48,8 +48,8 @@ pub(super) enum Slot {
     Restore(Error),
     /// An error.
     Refused(Error),
-    /// What the door answers.
-    Door(&'static Row, Vec<Bytes>),
+    /// What the port answers.
+    Port(&'static Row, Vec<Bytes>),
 }
 
 /// The most that may be queued.
@@ -70,7 +70,7 @@ impl Transaction {
             Queued::Command(command, _) => command.is_write(),
             Queued::Refused(_) | Queued::Restore(..) => false,
             Queued::Message(_) => true,
-            Queued::Door(row, _) => matches!(row.name, "publish" | "spublish"),
+            Queued::Port(row, _) => matches!(row.name, "publish" | "spublish"),
         })
     }
 
@@ -81,8 +81,8 @@ impl Transaction {
         for queued in &self.queued {
             match queued {
                 Queued::Command(command, _) => is_logged |= command.is_write(),
-                Queued::Door(row, _) if row.name.ends_with("subscribe") => return Vec::new(),
-                Queued::Door(row, _) => publishes |= matches!(row.run, Run::Publish(_)),
+                Queued::Port(row, _) if row.name.ends_with("subscribe") => return Vec::new(),
+                Queued::Port(row, _) => publishes |= matches!(row.run, Run::Publish(_)),
                 Queued::Refused(_) | Queued::Message(_) | Queued::Restore(..) => {}
             }
         }
@@ -91,7 +91,7 @@ impl Transaction {
             return drafts;
         }
         for queued in &mut self.queued {
-            if let Queued::Door(Row { run: Run::Publish(kind), .. }, words) = queued
+            if let Queued::Port(Row { run: Run::Publish(kind), .. }, words) = queued
                 && let [_, channel, payload] = &words[..]
             {
                 let draft =
@@ -187,14 +187,14 @@ impl Transaction {
                     operations.push(Operation::new(database, command));
                     Slot::Count
                 }
-                Queued::Door(row, words) => {
+                Queued::Port(row, words) => {
                     // A SELECT or QUORATE.BIND in between counts for what follows it.
                     if row.name == "select" {
                         database = selected(&words).unwrap_or(database);
                     } else if row.name == "quorate.bind" {
                         chosen = choice(&words).unwrap_or(chosen);
                     }
-                    Slot::Door(row, words)
+                    Slot::Port(row, words)
                 }
             })
             .collect();

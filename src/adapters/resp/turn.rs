@@ -1,6 +1,6 @@
 //! How much one connection does before all others get their turn.
 //!
-//! Owns the measure of work. Does no work itself. Invariant: every loop of the door whose length a client decides counts its work
+//! Owns the measure of work. Does no work itself. Invariant: every loop of the port whose length a client decides counts its work
 //! here, so that no client delays others, or the node's heartbeats, by more than a few turns.
 
 /// How much work a turn has. A unit is about what a small command costs, so that a turn takes a fraction of a millisecond.

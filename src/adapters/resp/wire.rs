@@ -17,7 +17,7 @@ use crate::resp::{Decoder, Limits, ProtocolError};
 
 /// How many bytes are read at least, if they are there.
 const READ_MIN: usize = 4 * 1024;
-/// How many bytes are read at once when the last read filled its room.
+/// How many bytes are read at once when the last read filled its space.
 const READ_MAX: usize = 64 * 1024;
 /// How many bytes are written at once.
 const WRITE_MAX: usize = 64 * 1024;
@@ -157,19 +157,19 @@ impl Wire {
     /// Reads once; gives how many bytes came.
     pub(super) fn read(&mut self) -> Result<usize, End> {
         self.make_space();
-        // A buffer that has held a large value has more room than may be read at once.
-        let room = self.input.capacity().saturating_sub(self.input.len()).min(READ_MAX);
+        // A buffer that has held a large value has more space than may be read at once.
+        let space = self.input.capacity().saturating_sub(self.input.len()).min(READ_MAX);
         let mut read = Err(ErrorKind::WouldBlock.into());
         // A short read has emptied the socket. Telling the runtime so saves a read that finds nothing.
         let _emptied = self.stream.try_io(Interest::READABLE, || {
-            read = self.stream.try_read_buf(&mut (&mut self.input).limit(room));
-            let is_short = read.as_ref().is_ok_and(|count| (1..room).contains(count));
+            read = self.stream.try_read_buf(&mut (&mut self.input).limit(space));
+            let is_short = read.as_ref().is_ok_and(|count| (1..space).contains(count));
             if cfg!(unix) && is_short { Err(ErrorKind::WouldBlock.into()) } else { Ok(()) }
         });
         match read {
             Ok(0) => Err(End::Disconnected),
             Ok(count) => {
-                self.read_next = if count == room { READ_MAX } else { READ_MIN };
+                self.read_next = if count == space { READ_MAX } else { READ_MIN };
                 self.last_read = Instant::now();
                 self.note_buffered(self.input.len());
                 Ok(count)

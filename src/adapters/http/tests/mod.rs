@@ -1,4 +1,4 @@
-//! The door over real TCP, with a made-up node behind it.
+//! The port over real TCP, with a made-up node behind it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -71,7 +71,7 @@ fn status(state: State, reason: Option<&str>) -> Status {
             session: Some("s5".to_owned()),
             bound: 3,
         }],
-        lanes: vec![lane(0xb2, 100), lane(0xc3, 200)],
+        lanes: vec![peer_stream(0xb2, 100), peer_stream(0xc3, 200)],
         subscribers: SubscribersStatus { lost_slow: 5, lost_link: 6, ..Default::default() },
         sessions: 1,
         bound: 3,
@@ -90,7 +90,7 @@ fn classes() -> Vec<u64> {
     classes
 }
 
-fn lane(peer: u64, sent: u64) -> PeerStreamStatus {
+fn peer_stream(peer: u64, sent: u64) -> PeerStreamStatus {
     PeerStreamStatus {
         peer: NodeId::from_random(peer),
         up: true,
@@ -183,10 +183,10 @@ async fn metrics_are_prometheus_text_with_escaped_labels() {
     assert!(
         text.contains("# TYPE quorate_raft_applied_total counter\nquorate_raft_applied_total 12\n")
     );
-    let lanes = "# TYPE quorate_lane_sent_bytes_total counter\n\
+    let expected = "# TYPE quorate_lane_sent_bytes_total counter\n\
                  quorate_lane_sent_bytes_total{peer=\"00000000000b2\"} 15000\n\
                  quorate_lane_sent_bytes_total{peer=\"00000000000c3\"} 30000\n";
-    assert!(text.contains(lanes), "{text}");
+    assert!(text.contains(expected), "{text}");
     let lost = "# TYPE quorate_subscribers_lost_total counter\n\
                 quorate_subscribers_lost_total{cause=\"slow\"} 5\n\
                 quorate_subscribers_lost_total{cause=\"link\"} 6\n";

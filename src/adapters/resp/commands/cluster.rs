@@ -18,7 +18,7 @@ use super::sentinel::long_id;
 use super::{Row, help, word};
 use crate::command::arguments::parse_integer;
 use crate::command::{Error, Operation, Reply, Request, table};
-use crate::node::Door;
+use crate::node::RedisEndpoint;
 use crate::resp::Encoder;
 
 pub(super) const ROWS: &[Row] = &[
@@ -53,7 +53,7 @@ pub(super) const fn mode(config: &Config) -> &'static str {
     if config.cluster { "cluster" } else { "standalone" }
 }
 
-/// Answers, unless the door is that of a single server.
+/// Answers, unless the port is that of a single server.
 fn answer(connection: &mut Connection, answer: fn(&mut Connection)) {
     if connection.shared.config.cluster {
         answer(connection);
@@ -62,14 +62,17 @@ fn answer(connection: &mut Connection, answer: fn(&mut Connection)) {
     }
 }
 
-/// Answers with what `write` makes of the doors that serve.
-fn tell(connection: &mut Connection, write: fn(&mut Connection, &[Door])) -> BoxFuture<'_, ()> {
+/// Answers with what `write` makes of the ports that serve.
+fn tell(
+    connection: &mut Connection,
+    write: fn(&mut Connection, &[RedisEndpoint]),
+) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         if !connection.shared.config.cluster {
             return answer(connection, |_| {});
         }
-        let doors = serving(&connection.shared).await;
-        write(connection, &doors);
+        let endpoints = serving(&connection.shared).await;
+        write(connection, &endpoints);
     })
 }
 
@@ -77,12 +80,12 @@ fn fine(connection: &mut Connection, _: &[Bytes]) {
     answer(connection, Connection::ok);
 }
 
-/// The doors with the first and the last slot of each.
-fn spread(doors: &[Door]) -> impl Iterator<Item = (usize, usize, &Door)> {
-    let count = doors.len().min(SLOTS);
-    doors.iter().take(count).enumerate().map(move |(place, door)| {
+/// The ports with the first and the last slot of each.
+fn spread(endpoints: &[RedisEndpoint]) -> impl Iterator<Item = (usize, usize, &RedisEndpoint)> {
+    let count = endpoints.len().min(SLOTS);
+    endpoints.iter().take(count).enumerate().map(move |(place, endpoint)| {
         let slots = range(place, count);
-        (slots.start, slots.end.saturating_sub(1), door)
+        (slots.start, slots.end.saturating_sub(1), endpoint)
     })
 }
 
@@ -90,27 +93,27 @@ fn integer(reply: &mut Encoder<'_>, number: usize) {
     reply.integer(i64::try_from(number).unwrap_or(i64::MAX));
 }
 
-fn slots(connection: &mut Connection, doors: &[Door]) {
+fn slots(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
     let mut reply = connection.reply();
-    reply.array(doors.len());
-    for (first, last, door) in spread(doors) {
+    reply.array(endpoints.len());
+    for (first, last, endpoint) in spread(endpoints) {
         reply.array(3);
         integer(&mut reply, first);
         integer(&mut reply, last);
         reply.array(4);
-        reply.bulk(door.address.ip().to_string().as_bytes());
-        reply.integer(door.address.port().into());
-        reply.bulk(long_id(door.node).as_bytes());
+        reply.bulk(endpoint.address.ip().to_string().as_bytes());
+        reply.integer(endpoint.address.port().into());
+        reply.bulk(long_id(endpoint.node).as_bytes());
         reply.array(0);
     }
 }
 
-fn shards(connection: &mut Connection, doors: &[Door]) {
+fn shards(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
     let applied = i64::try_from(connection.shared.backend.facts().applied).unwrap_or(i64::MAX);
     let mut reply = connection.reply();
-    reply.array(doors.len());
-    for (first, last, door) in spread(doors) {
-        let ip = door.address.ip().to_string();
+    reply.array(endpoints.len());
+    for (first, last, endpoint) in spread(endpoints) {
+        let ip = endpoint.address.ip().to_string();
         reply.map(2);
         reply.bulk(b"slots");
         reply.array(2);
@@ -120,9 +123,9 @@ fn shards(connection: &mut Connection, doors: &[Door]) {
         reply.array(1);
         reply.map(7);
         reply.bulk(b"id");
-        reply.bulk(long_id(door.node).as_bytes());
+        reply.bulk(long_id(endpoint.node).as_bytes());
         reply.bulk(b"port");
-        reply.integer(door.address.port().into());
+        reply.integer(endpoint.address.port().into());
         for (name, value) in [("ip", &*ip), ("endpoint", &*ip), ("role", "master")] {
             reply.bulk(name.as_bytes());
             reply.bulk(value.as_bytes());
@@ -137,22 +140,23 @@ fn shards(connection: &mut Connection, doors: &[Door]) {
 /// ```text
 /// <id> <ip>:<port>@<cluster port> <flags> - <ping sent> <pong received> <epoch> connected <first>-<last>
 /// ```
-fn nodes(connection: &mut Connection, doors: &[Door]) {
+fn nodes(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
     let facts = connection.shared.backend.facts();
     let now = connection.shared.clock.now().as_millis();
-    let line = |(first, last, door): (usize, usize, &Door)| {
-        let (id, address, port) = (long_id(door.node), door.address, door.cluster.port());
-        let flags = if door.is_own { "myself,master" } else { "master" };
+    let line = |(first, last, endpoint): (usize, usize, &RedisEndpoint)| {
+        let (id, address, port) =
+            (long_id(endpoint.node), endpoint.address, endpoint.cluster.port());
+        let flags = if endpoint.is_own { "myself,master" } else { "master" };
         let (ip, epoch) = (address.ip(), facts.term);
         let place = format!("{ip}:{}@{port}", address.port());
         format!("{id} {place} {flags} - 0 {now} {epoch} connected {first}-{last}\n")
     };
-    let text: String = spread(doors).map(line).collect();
+    let text: String = spread(endpoints).map(line).collect();
     connection.reply().verbatim(text.as_bytes());
 }
 
-fn info(connection: &mut Connection, doors: &[Door]) {
-    let (count, facts) = (doors.len(), connection.shared.backend.facts());
+fn info(connection: &mut Connection, endpoints: &[RedisEndpoint]) {
+    let (count, facts) = (endpoints.len(), connection.shared.backend.facts());
     let (state, slots) = if count > 0 { ("ok", SLOTS) } else { ("fail", 0) };
     let epoch = facts.term;
     let text = format!(
@@ -176,8 +180,8 @@ fn replicas<'a>(connection: &'a mut Connection, words: &'a [Bytes]) -> BoxFuture
             return answer(connection, |_| {});
         }
         let asked = word(words, 2);
-        let doors = serving(&connection.shared).await;
-        if doors.iter().any(|door| long_id(door.node).as_bytes() == asked) {
+        let endpoints = serving(&connection.shared).await;
+        if endpoints.iter().any(|endpoint| long_id(endpoint.node).as_bytes() == asked) {
             connection.reply().array(0);
         } else {
             connection.error(&format!("ERR Unknown node {}", String::from_utf8_lossy(asked)));
@@ -298,11 +302,15 @@ mod tests {
     fn slots_are_spread_without_a_gap() {
         let address = "127.0.0.1:1".parse().unwrap();
         for count in [1, 2, 3, 7, 100] {
-            let door =
-                |n| Door { node: NodeId::from_random(n), is_own: false, address, cluster: address };
-            let doors: Vec<_> = (0..count).map(door).collect();
+            let endpoint = |n| RedisEndpoint {
+                node: NodeId::from_random(n),
+                is_own: false,
+                address,
+                cluster: address,
+            };
+            let endpoints: Vec<_> = (0..count).map(endpoint).collect();
             let mut next = 0;
-            for (first, last, _) in spread(&doors) {
+            for (first, last, _) in spread(&endpoints) {
                 assert!(first == next && last >= first);
                 next = last + 1;
             }

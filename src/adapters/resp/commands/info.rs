@@ -168,7 +168,7 @@ fn stats(connection: &Connection, fields: &mut Fields) {
     fields.add("tracking_clients", 0);
 }
 
-/// What Redis does not have: what waits for this node's subscribers, of doors and of programs, and what they lost.
+/// What Redis does not have: what waits for this node's subscribers, of ports and of programs, and what they lost.
 fn pubsub(connection: &Connection, fields: &mut Fields) {
     let report = connection.shared.backend.subscribers();
     let QueueReport { queued, queued_bytes, counters } = report.queues;
@@ -217,7 +217,7 @@ fn cluster(connection: &Connection, fields: &mut Fields) {
     fields.add("cluster_enabled", u8::from(connection.shared.config.cluster));
 }
 
-/// What Redis does not have: the cluster behind the door.
+/// What Redis does not have: the cluster behind the port.
 fn quorate(connection: &Connection, fields: &mut Fields) {
     let facts = connection.shared.backend.facts();
     fields.add("quorate_node_id", facts.node_id);

@@ -1,7 +1,7 @@
-//! The commands that the door answers by itself, by name.
+//! The commands that the port answers by itself, by name.
 //!
 //! Owns the table from a name to its rights and what runs; its arity and what it is for stand in `command/port.rs`.
-//! Does not decide whether it may run now: `admit.rs` does. Invariant: every door command of `command::table` has one row
+//! Does not decide whether it may run now: `admit.rs` does. Invariant: every port command of `command::table` has one row
 //! here, and every row is a command there or a subcommand of one.
 
 mod catalogue;

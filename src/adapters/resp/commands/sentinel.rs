@@ -10,7 +10,7 @@ use super::super::connection::Connection;
 use super::super::discovery::serving;
 use super::{Row, help, word};
 use crate::command::unknown_command;
-use crate::node::Door;
+use crate::node::RedisEndpoint;
 use crate::resp::Encoder;
 
 pub(super) const ROWS: &[Row] = &[
@@ -56,10 +56,10 @@ fn is_known(connection: &mut Connection, words: &[Bytes]) -> bool {
 async fn address(connection: &mut Connection, words: &[Bytes]) {
     let name = words.get(2).cloned().unwrap_or_default();
     let is_known = connection.shared.masters.is_known(&connection.shared.config, &name);
-    let doors = if is_known { serving(&connection.shared).await } else { Vec::new() };
+    let endpoints = if is_known { serving(&connection.shared).await } else { Vec::new() };
     let mut reply = connection.reply();
-    match doors.first() {
-        Some(Door { address, .. }) => {
+    match endpoints.first() {
+        Some(RedisEndpoint { address, .. }) => {
             reply.array(2);
             reply.bulk(address.ip().to_string().as_bytes());
             reply.bulk(address.port().to_string().as_bytes());
@@ -76,10 +76,10 @@ async fn masters(connection: &mut Connection, words: &[Bytes]) {
     if connection.has_read_config {
         return connection.error(&unknown_command(words));
     }
-    let doors = serving(&connection.shared).await;
+    let endpoints = serving(&connection.shared).await;
     let names = connection.shared.masters.names(&connection.shared.config);
     let all: Vec<Fields> =
-        names.iter().filter_map(|name| master_fields(connection, name, &doors)).collect();
+        names.iter().filter_map(|name| master_fields(connection, name, &endpoints)).collect();
     let mut reply = connection.reply();
     reply.array(all.len());
     all.iter().for_each(|fields| write(&mut reply, fields));
@@ -89,18 +89,23 @@ async fn master(connection: &mut Connection, words: &[Bytes]) {
     if !is_known(connection, words) {
         return;
     }
-    let doors = serving(&connection.shared).await;
-    match master_fields(connection, word(words, 2), &doors) {
+    let endpoints = serving(&connection.shared).await;
+    match master_fields(connection, word(words, 2), &endpoints) {
         Some(fields) => write(&mut connection.reply(), &fields),
         None => connection.error("ERR No node serves: the majority of the cluster is gone"),
     }
 }
 
-fn master_fields(connection: &Connection, name: &[u8], doors: &[Door]) -> Option<Fields> {
+fn master_fields(
+    connection: &Connection,
+    name: &[u8],
+    endpoints: &[RedisEndpoint],
+) -> Option<Fields> {
     let facts = connection.shared.backend.facts();
     let silence = connection.shared.backend.silence_max().as_millis().to_string();
-    let others = doors.len().saturating_sub(1).to_string();
-    let mut fields = node_fields(doors.first()?, String::from_utf8_lossy(name).into(), "master");
+    let others = endpoints.len().saturating_sub(1).to_string();
+    let mut fields =
+        node_fields(endpoints.first()?, String::from_utf8_lossy(name).into(), "master");
     fields.extend([
         ("down-after-milliseconds", silence.clone()),
         ("info-refresh", "0".to_owned()),
@@ -116,13 +121,13 @@ fn master_fields(connection: &Connection, name: &[u8], doors: &[Door]) -> Option
     Some(fields)
 }
 
-fn node_fields(door: &Door, name: String, flags: &str) -> Fields {
+fn node_fields(endpoint: &RedisEndpoint, name: String, flags: &str) -> Fields {
     let none = || "0".to_owned();
     vec![
         ("name", name),
-        ("ip", door.address.ip().to_string()),
-        ("port", door.address.port().to_string()),
-        ("runid", long_id(door.node)),
+        ("ip", endpoint.address.ip().to_string()),
+        ("port", endpoint.address.port().to_string()),
+        ("runid", long_id(endpoint.node)),
         ("flags", flags.to_owned()),
         ("link-pending-commands", none()),
         ("link-refcount", "1".to_owned()),
@@ -142,15 +147,15 @@ fn others<'a>(
         if !is_known(connection, words) {
             return;
         }
-        let doors = serving(&connection.shared).await;
+        let endpoints = serving(&connection.shared).await;
         let silence = connection.shared.backend.silence_max().as_millis().to_string();
-        let all: Vec<Fields> = match (flags, doors.split_first()) {
+        let all: Vec<Fields> = match (flags, endpoints.split_first()) {
             ("slave", Some((master, others))) => {
-                others.iter().map(|door| replica_fields(door, master, &silence)).collect()
+                others.iter().map(|endpoint| replica_fields(endpoint, master, &silence)).collect()
             }
             _ => {
-                let others = doors.iter().filter(|door| !door.is_own);
-                others.map(|door| sentinel_fields(door, &silence)).collect()
+                let others = endpoints.iter().filter(|endpoint| !endpoint.is_own);
+                others.map(|endpoint| sentinel_fields(endpoint, &silence)).collect()
             }
         };
         let mut reply = connection.reply();
@@ -159,8 +164,8 @@ fn others<'a>(
     })
 }
 
-fn replica_fields(door: &Door, master: &Door, silence: &str) -> Fields {
-    let mut fields = node_fields(door, door.address.to_string(), "slave");
+fn replica_fields(endpoint: &RedisEndpoint, master: &RedisEndpoint, silence: &str) -> Fields {
+    let mut fields = node_fields(endpoint, endpoint.address.to_string(), "slave");
     fields.extend([
         ("down-after-milliseconds", silence.to_owned()),
         ("info-refresh", "0".to_owned()),
@@ -177,8 +182,8 @@ fn replica_fields(door: &Door, master: &Door, silence: &str) -> Fields {
     fields
 }
 
-fn sentinel_fields(door: &Door, silence: &str) -> Fields {
-    let mut fields = node_fields(door, long_id(door.node), "sentinel");
+fn sentinel_fields(endpoint: &RedisEndpoint, silence: &str) -> Fields {
+    let mut fields = node_fields(endpoint, long_id(endpoint.node), "sentinel");
     fields.extend([
         ("down-after-milliseconds", silence.to_owned()),
         ("last-hello-message", "0".to_owned()),

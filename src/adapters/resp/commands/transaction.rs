@@ -1,7 +1,7 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH.
 //!
 //! Owns what they answer. Queueing stands in `admit.rs`, the split of a queue in `transaction.rs`. Invariant: all commands
-//! on the keyspace of one EXEC take effect in one step, before the door's own commands among them run, and every reply
+//! on the keyspace of one EXEC take effect in one step, before the port's own commands among them run, and every reply
 //! stands in the place of its command.
 
 use bytes::Bytes;
@@ -148,7 +148,7 @@ async fn exec(connection: &mut Connection) {
         }
     }
     drop(pass);
-    // Pushes wait until the door has written the array or left it out.
+    // Pushes wait until the port has written the array or left it out.
     connection.reply().array(slots.len());
     connection.is_in_exec = true;
     let mut size = 0;
@@ -172,7 +172,7 @@ async fn exec(connection: &mut Connection) {
                 (_, count) => connection.reply().integer(count.try_into().unwrap_or(i64::MAX)),
             },
             Slot::Refused(error) => connection.error(&error.to_string()),
-            Slot::Door(row, words) => size = connection.run(row, &words, size).await,
+            Slot::Port(row, words) => size = connection.run(row, &words, size).await,
         }
     }
 }

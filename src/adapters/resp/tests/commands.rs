@@ -1,4 +1,4 @@
-//! CLIENT, COMMAND, CONFIG and the other commands that the door answers by itself.
+//! CLIENT, COMMAND, CONFIG and the other commands that the port answers by itself.
 //!
 //! Owns their replies and errors. Source: Redis 7.0.15; where it differs, 7.2.
 
@@ -6,8 +6,8 @@ use super::*;
 
 #[tokio::test]
 async fn small_commands_answer_as_redis_does() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     for (request, reply) in [
         ("PING a b", "-ERR wrong number of arguments for 'ping' command"),
         ("ROLE", "['master' :5 []]"),
@@ -66,8 +66,8 @@ async fn small_commands_answer_as_redis_does() {
 
 #[tokio::test]
 async fn client_tells_of_and_changes_the_connection() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     let bad_name = "-ERR Client names cannot contain spaces, newlines or special characters.";
     client.send("CLIENT SETNAME 'a b'\r\n").await;
     assert_eq!(client.next_text().await, bad_name);
@@ -111,8 +111,8 @@ async fn client_tells_of_and_changes_the_connection() {
 
 #[tokio::test]
 async fn client_reply_turns_replies_off_and_on() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     client.check("CLIENT REPLY OFF\nPING\nSET k v\nnosuch\nCLIENT REPLY ON", &["+OK"]).await;
     client.check("CLIENT REPLY SKIP\nPING\nGET k", &["'v'"]).await;
     client.check("CLIENT REPLY SKIP\nSET k w\nGET k", &["'w'"]).await;
@@ -120,30 +120,30 @@ async fn client_reply_turns_replies_off_and_on() {
 
 #[tokio::test]
 async fn client_kill_ends_connections() {
-    let door = Door::open().await;
-    let mut b = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut b = fixture.connect().await;
     b.check("CLIENT ID", &[":1"]).await;
-    let mut a = door.connect().await;
+    let mut a = fixture.connect().await;
     a.check("CLIENT KILL ID 1\nCLIENT KILL TYPE normal", &[":1", ":0"]).await;
     assert_eq!(b.next_text().await, "closed");
     a.check("CLIENT KILL TYPE normal SKIPME no", &[":1", "closed"]).await;
 }
 
 #[tokio::test]
-async fn a_door_that_closes_ends_its_connections() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+async fn a_port_that_closes_ends_its_connections() {
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     client.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
-    let address = door.server.address();
-    timeout(PATIENCE, door.server.shutdown()).await.unwrap();
+    let address = fixture.server.address();
+    timeout(PATIENCE, fixture.server.shutdown()).await.unwrap();
     assert_eq!(client.next_text().await, "closed");
     assert!(TcpStream::connect(address).await.is_err());
 }
 
 #[tokio::test]
 async fn counters_of_info_grow_and_go_back() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     client.check("PING\nPING", &["+PONG", "+PONG"]).await;
     client.request("INFO stats\nCONFIG RESETSTAT\nINFO stats clients").await;
     assert!(client.next_text().await.contains("total_commands_processed:3\r\n"));
@@ -155,8 +155,8 @@ async fn counters_of_info_grow_and_go_back() {
 
 #[tokio::test]
 async fn info_tells_what_is_measured_and_nothing_else() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     client.check("SET a 1\nSET b 2 EX 100\nSELECT 3\nSET c 3", &["+OK"; 4]).await;
     client.request("INFO everything").await;
     let info = client.next_text().await;
@@ -183,8 +183,8 @@ async fn info_tells_what_is_measured_and_nothing_else() {
 
 #[tokio::test]
 async fn info_tells_how_many_commands_come_a_second() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     let begun = tokio::time::Instant::now();
     loop {
         client.check("PING\nPING", &["+PONG", "+PONG"]).await;

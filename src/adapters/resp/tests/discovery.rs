@@ -10,14 +10,14 @@ use tokio::sync::watch;
 use super::super::discovery::Discovery;
 use super::*;
 use crate::ids::NodeId;
-use crate::node::Door as Serving;
+use crate::node::RedisEndpoint as Serving;
 
-/// The doors that the node believes to serve, and what was told of its own.
+/// The ports that the node believes to serve, and what was told of its own.
 #[derive(Default)]
 pub(super) struct FakeFleet {
-    doors: watch::Sender<Vec<Serving>>,
+    endpoints: watch::Sender<Vec<Serving>>,
     told: watch::Sender<Option<SocketAddr>>,
-    /// The doors that the door's task has heard of.
+    /// The ports that the port's task has heard of.
     heard: Mutex<Vec<Serving>>,
 }
 
@@ -31,20 +31,20 @@ impl Discovery for FakeNode {
         Duration::from_secs(2)
     }
 
-    async fn tell_door(&self, address: Option<SocketAddr>) {
+    async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
         self.discovery.told.send_replace(address);
     }
 
-    async fn all_doors(&self) -> Vec<Serving> {
-        self.discovery.doors.borrow().clone()
+    async fn all_redis_endpoints(&self) -> Vec<Serving> {
+        self.discovery.endpoints.borrow().clone()
     }
 
-    async fn doors_other_than(&self, known: &[Serving]) -> Vec<Serving> {
+    async fn redis_endpoints_other_than(&self, known: &[Serving]) -> Vec<Serving> {
         *self.discovery.heard.lock() = known.to_vec();
-        let mut doors = self.discovery.doors.subscribe();
+        let mut endpoints = self.discovery.endpoints.subscribe();
         // The sender lives in the node.
-        let found = doors.wait_for(|doors| doors != known).await;
-        found.map(|doors| doors.clone()).unwrap_or_default()
+        let found = endpoints.wait_for(|endpoints| endpoints != known).await;
+        found.map(|endpoints| endpoints.clone()).unwrap_or_default()
     }
 
     fn announce(&self, channel: &[u8], payload: Bytes) {
@@ -62,13 +62,13 @@ fn silent(number: u8) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, number], 1))
 }
 
-impl Door {
+impl Fixture {
     fn own(&self) -> Serving {
         serving(0xa1, self.server.address())
     }
 
-    fn set_fleet(&self, doors: &[Serving]) {
-        self.node.discovery.doors.send_replace(doors.to_vec());
+    fn set_fleet(&self, endpoints: &[Serving]) {
+        self.node.discovery.endpoints.send_replace(endpoints.to_vec());
     }
 }
 
@@ -76,11 +76,11 @@ const ID: &str = "000000000000000000000000000";
 
 #[tokio::test]
 async fn sentinel_replies_have_the_shape_of_redis() {
-    let (door, other) = (Door::open().await, Door::open().await);
-    let port = door.server.address().port();
+    let (fixture, other) = (Fixture::open().await, Fixture::open().await);
+    let port = fixture.server.address().port();
     let other_port = other.server.address().port();
-    door.set_fleet(&[door.own(), serving(0xb2, other.server.address())]);
-    let mut client = door.connect().await;
+    fixture.set_fleet(&[fixture.own(), serving(0xb2, other.server.address())]);
+    let mut client = fixture.connect().await;
     let node = |name: &str, port, id: &str, flags| {
         format!(
             "'name' '{name}' 'ip' '127.0.0.1' 'port' '{port}' 'runid' '{ID}{id}' 'flags' '{flags}' \
@@ -137,19 +137,19 @@ async fn sentinel_replies_have_the_shape_of_redis() {
 
 #[tokio::test]
 async fn any_name_is_that_of_the_master_unless_one_is_configured() {
-    let door = Door::open().await;
-    door.set_fleet(&[door.own()]);
-    let address = format!("['127.0.0.1' '{}']", door.server.address().port());
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    fixture.set_fleet(&[fixture.own()]);
+    let address = format!("['127.0.0.1' '{}']", fixture.server.address().port());
+    let mut client = fixture.connect().await;
     client.check("SENTINEL GET-MASTER-ADDR-BY-NAME game", &[&address]).await;
     client.request("SENTINEL MASTERS").await;
     let masters = client.next_text().await;
     assert!(masters.contains("'name' 'game' ") && masters.contains("'name' 'mymaster' "));
 
-    let door = Door::open_with(|config| config.master_name = Some("game".to_owned())).await;
-    door.set_fleet(&[door.own()]);
-    let address = format!("['127.0.0.1' '{}']", door.server.address().port());
-    let mut client = door.connect().await;
+    let fixture = Fixture::open_with(|config| config.master_name = Some("game".to_owned())).await;
+    fixture.set_fleet(&[fixture.own()]);
+    let address = format!("['127.0.0.1' '{}']", fixture.server.address().port());
+    let mut client = fixture.connect().await;
     let unknown = "-ERR No such master with that name";
     for (request, reply) in [
         ("SENTINEL GET-MASTER-ADDR-BY-NAME game", &*address),
@@ -165,17 +165,18 @@ async fn any_name_is_that_of_the_master_unless_one_is_configured() {
 
 #[tokio::test]
 async fn a_node_that_does_not_answer_is_not_named() {
-    let (door, other) = (Door::open().await, Door::open().await);
-    let mut client = door.connect().await;
+    let (fixture, other) = (Fixture::open().await, Fixture::open().await);
+    let mut client = fixture.connect().await;
     let ask = "SENTINEL GET-MASTER-ADDR-BY-NAME m";
-    let address = |door: &Door| format!("['127.0.0.1' '{}']", door.server.address().port());
-    door.set_fleet(&[serving(1, silent(1)), serving(2, other.server.address()), door.own()]);
+    let address =
+        |fixture: &Fixture| format!("['127.0.0.1' '{}']", fixture.server.address().port());
+    fixture.set_fleet(&[serving(1, silent(1)), serving(2, other.server.address()), fixture.own()]);
     client.check(ask, &[&address(&other)]).await;
-    door.set_fleet(&[serving(1, silent(1)), serving(2, silent(2)), door.own()]);
-    client.check(ask, &[&address(&door)]).await;
+    fixture.set_fleet(&[serving(1, silent(1)), serving(2, silent(2)), fixture.own()]);
+    client.check(ask, &[&address(&fixture)]).await;
     // Without a majority, and while it leaves with nobody left.
-    for doors in [&[][..], &[serving(1, silent(1))]] {
-        door.set_fleet(doors);
+    for endpoints in [&[][..], &[serving(1, silent(1))]] {
+        fixture.set_fleet(endpoints);
         client.check(ask, &["nil"]).await;
         client.check("SENTINEL MASTERS", &["[]"]).await;
         client.request("SENTINEL CKQUORUM m").await;
@@ -185,56 +186,56 @@ async fn a_node_that_does_not_answer_is_not_named() {
 
 #[tokio::test]
 async fn a_master_that_has_just_died_is_not_named_again() {
-    let door = Door::open().await;
+    let fixture = Fixture::open().await;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    door.set_fleet(&[serving(0xb2, address), door.own()]);
-    let mut client = door.connect().await;
+    fixture.set_fleet(&[serving(0xb2, address), fixture.own()]);
+    let mut client = fixture.connect().await;
     let question = "SENTINEL GET-MASTER-ADDR-BY-NAME mymaster";
     let named = |address: SocketAddr| format!("['127.0.0.1' '{}']", address.port());
     client.check(question, &[&named(address)]).await;
     drop(listener);
-    client.check(question, &[&named(door.server.address())]).await;
+    client.check(question, &[&named(fixture.server.address())]).await;
 }
 
 #[tokio::test]
 async fn a_new_master_is_told_to_the_listeners_of_this_node() {
-    let door = Door::open().await;
-    let own = door.server.address();
-    until("the door is told", || *door.node.discovery.told.borrow() == Some(own)).await;
-    let mut client = door.connect().await;
-    let fleet = [serving(1, silent(1)), serving(2, silent(2)), door.own()];
-    door.set_fleet(&fleet);
-    until("the fleet is known", || *door.node.discovery.heard.lock() == fleet).await;
+    let fixture = Fixture::open().await;
+    let own = fixture.server.address();
+    until("the port is told", || *fixture.node.discovery.told.borrow() == Some(own)).await;
+    let mut client = fixture.connect().await;
+    let fleet = [serving(1, silent(1)), serving(2, silent(2)), fixture.own()];
+    fixture.set_fleet(&fleet);
+    until("the fleet is known", || *fixture.node.discovery.heard.lock() == fleet).await;
     client.check("SENTINEL MASTER game", &[]).await;
     client.next_text().await;
     client.check("SUBSCRIBE +switch-master", &["['subscribe' '+switch-master' :1]"]).await;
     // That another one is gone is no news.
-    door.set_fleet(&[serving(1, silent(1)), door.own()]);
-    door.set_fleet(&[door.own()]);
+    fixture.set_fleet(&[serving(1, silent(1)), fixture.own()]);
+    fixture.set_fleet(&[fixture.own()]);
     for name in ["game", "mymaster"] {
         let news = format!("{name} 127.0.0.1 1 127.0.0.1 {}", own.port());
         assert_eq!(client.next_text().await, format!("['message' '+switch-master' '{news}']"));
     }
     client.check_quiet().await;
-    let Door { server, node } = door;
+    let Fixture { server, node } = fixture;
     server.shutdown().await;
     assert_eq!(*node.discovery.told.borrow(), None);
 }
 
 #[tokio::test]
 async fn cluster_replies_have_the_shape_of_redis() {
-    let door = Door::open_with(|config| config.cluster = true).await;
-    let port = door.server.address().port();
-    // Doors of other nodes, of which no more is asked than that they take a connection.
+    let fixture = Fixture::open_with(|config| config.cluster = true).await;
+    let port = fixture.server.address().port();
+    // Ports of other nodes, of which no more is asked than that they take a connection.
     let listeners = [2, 3].map(|number| {
         std::net::TcpListener::bind(SocketAddr::from(([127, 0, 0, number], 0))).unwrap()
     });
     let [second, third] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
     let dead = serving(0xd4, silent(4));
-    door.set_fleet(&[door.own(), dead, serving(0xb2, second), serving(0xc3, third)]);
+    fixture.set_fleet(&[fixture.own(), dead, serving(0xb2, second), serving(0xc3, third)]);
     let (second, third) = (second.port(), third.port());
-    let mut client = door.connect().await;
+    let mut client = fixture.connect().await;
     let (a, b, c) =
         (format!("{ID}00000000000a1"), format!("{ID}00000000000b2"), format!("{ID}00000000000c3"));
     let slots = format!(
@@ -292,23 +293,23 @@ async fn cluster_replies_have_the_shape_of_redis() {
 
 #[tokio::test]
 async fn the_replies_of_all_masters_add_up_to_each_key_and_subscriber_once() {
-    let mut doors = Vec::new();
+    let mut endpoints = Vec::new();
     for _ in 0..3 {
-        doors.push(Door::open_with(|config| config.cluster = true).await);
+        endpoints.push(Fixture::open_with(|config| config.cluster = true).await);
     }
     // The slots of these keys are 3300, 7365, 15495 and, twice, 12182.
     let shares = [vec!["b"], vec!["c"], vec!["a", "foo", "{foo}x"]];
-    for (place, (door, keys)) in doors.iter().zip(shares).enumerate() {
-        let member = |(at, door): (usize, &Door)| Serving {
+    for (place, (fixture, keys)) in endpoints.iter().zip(shares).enumerate() {
+        let member = |(at, fixture): (usize, &Fixture)| Serving {
             is_own: at == place,
-            ..serving(at as u64, door.server.address())
+            ..serving(at as u64, fixture.server.address())
         };
-        let mut fleet: Vec<_> = doors.iter().enumerate().map(member).collect();
+        let mut fleet: Vec<_> = endpoints.iter().enumerate().map(member).collect();
         // CLUSTER SLOTS gives no slot to a node that does not answer.
         fleet.insert(1, serving(9, silent(1)));
-        door.set_fleet(&fleet);
-        until("the fleet is known", || *door.node.discovery.heard.lock() == fleet).await;
-        let (mut client, mut listener) = (door.connect().await, door.connect().await);
+        fixture.set_fleet(&fleet);
+        until("the fleet is known", || *fixture.node.discovery.heard.lock() == fleet).await;
+        let (mut client, mut listener) = (fixture.connect().await, fixture.connect().await);
         client.check("MSET a 1 b 1 c 1 foo 1 {foo}x 1", &["+OK"]).await;
         let size = format!(":{}", keys.len());
         client.check("DBSIZE", &[&size]).await;

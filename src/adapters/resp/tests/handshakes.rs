@@ -12,8 +12,8 @@ const HELLO_3: &str = "{'server'='redis' 'version'='7.2.5' 'proto'=:3 'id'=:1 'm
 
 #[tokio::test]
 async fn ioredis_5() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     client
         .request("select 2\nclient SETINFO LIB-NAME ioredis\nclient SETINFO LIB-VER 5.11.1\ninfo")
         .await;
@@ -32,8 +32,8 @@ async fn ioredis_5() {
 
 #[tokio::test]
 async fn node_redis_6_and_redis_py_8() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     let refused = "-ERR unknown subcommand 'MAINT_NOTIFICATIONS'. Try CLIENT HELP.";
     let request = "HELLO 3\nCLIENT SETINFO LIB-VER 6.3.1\nCLIENT SETINFO LIB-NAME node-redis\nCLIENT MAINT_NOTIFICATIONS \
                    ON moving-endpoint-type external-ip";
@@ -46,8 +46,8 @@ async fn node_redis_6_and_redis_py_8() {
 
 #[tokio::test]
 async fn redis_cli_and_redis_benchmark() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     client.request("COMMAND DOCS").await;
     let docs = client.next_text().await;
     assert!(docs.contains("'hget' ['summary' "), "{docs}");
@@ -60,8 +60,8 @@ async fn redis_cli_and_redis_benchmark() {
 
 #[tokio::test]
 async fn stackexchange_redis() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     client.check("HELLO 2\nCLIENT SETNAME HOST\nCLIENT ID", &[HELLO_2, "+OK", ":1"]).await;
     let no_cluster = "-ERR This instance has cluster support disabled";
     for (request, reply) in [
@@ -82,8 +82,8 @@ async fn stackexchange_redis() {
 
 #[tokio::test]
 async fn hello_changes_nothing_when_it_fails() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     for (request, reply) in [
         ("HELLO", HELLO_2),
         ("HELLO 4", "-NOPROTO unsupported protocol version"),
@@ -105,8 +105,8 @@ async fn hello_changes_nothing_when_it_fails() {
 #[tokio::test]
 async fn who_does_not_know_the_password_does_nothing() {
     let password = Some(Password::new("open sesame".replace(' ', "-")));
-    let door = Door::open_with(|config| config.password = password).await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open_with(|config| config.password = password).await;
+    let mut client = fixture.connect().await;
     let refused = "-NOAUTH Authentication required.";
     let wrong = "-WRONGPASS invalid username-password pair or user is disabled.";
     for (request, reply) in [
@@ -130,12 +130,12 @@ async fn who_does_not_know_the_password_does_nothing() {
     ] {
         client.check(request, &[reply]).await;
     }
-    let mut client = door.connect().await;
+    let mut client = fixture.connect().await;
     client.request("HELLO 3").await;
     assert!(client.next_text().await.starts_with("-NOAUTH HELLO must be called"));
     client.request("HELLO 3 AUTH default open-sesame").await;
     assert!(client.next_text().await.starts_with("{'server'"));
-    let mut client = door.connect().await;
+    let mut client = fixture.connect().await;
     client.send("*11\r\n").await;
     let refused = "-ERR Protocol error: unauthenticated multibulk length";
     assert_eq!(client.next_text().await, refused);
@@ -144,8 +144,8 @@ async fn who_does_not_know_the_password_does_nothing() {
 
 #[tokio::test]
 async fn auth_without_a_password_to_know() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     client.request("AUTH x").await;
     assert!(
         client.next_text().await.starts_with("-ERR AUTH <password> called without any password")
@@ -154,7 +154,7 @@ async fn auth_without_a_password_to_know() {
 }
 
 #[tokio::test]
-async fn the_door_does_not_open_where_it_should_not() {
+async fn the_port_does_not_open_where_it_should_not() {
     let bind =
         |config: Config| Server::bind_backend(FakeNode::new(Patterns::default()), None, config);
     let everywhere = Config { listen: SocketAddr::from(([0, 0, 0, 0], 0)), ..Config::default() };
@@ -163,10 +163,10 @@ async fn the_door_does_not_open_where_it_should_not() {
     let with_password = Config { password: Some(Password::new("p".to_owned())), ..everywhere };
     assert!(bind(with_password).await.is_ok());
 
-    let door = Door::open().await;
-    let taken = Config { listen: door.server.address(), ..Config::default() };
+    let fixture = Fixture::open().await;
+    let taken = Config { listen: fixture.server.address(), ..Config::default() };
     let error = bind(taken).await.unwrap_err();
-    assert!(error.to_string().contains(&door.server.address().to_string()), "{error}");
+    assert!(error.to_string().contains(&fixture.server.address().to_string()), "{error}");
 
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("password");

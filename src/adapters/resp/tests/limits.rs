@@ -8,7 +8,7 @@ use super::*;
 
 #[tokio::test]
 async fn what_is_no_request_is_answered_once_and_ends() {
-    let door = Door::open().await;
+    let fixture = Fixture::open().await;
     for (input, reply) in [
         ("*1\r\nfoo\r\n", "expected '$', got 'f'"),
         ("*abc\r\n", "invalid multibulk length"),
@@ -20,7 +20,7 @@ async fn what_is_no_request_is_answered_once_and_ends() {
             "invalid bulk length: argument of 16777217 bytes exceeds limit of 16777216; raise resp.bulk_max to allow it",
         ),
     ] {
-        let mut client = door.connect().await;
+        let mut client = fixture.connect().await;
         client.request("PING").await;
         client.send(input).await;
         assert_eq!(client.next_text().await, "+PONG");
@@ -28,7 +28,7 @@ async fn what_is_no_request_is_answered_once_and_ends() {
         assert_eq!(client.next_text().await, "closed", "{input}");
     }
     for input in ["GET / HTTP/1.1\r\nHost: x\r\n\r\n", "POST / HTTP/1.1\r\nHost: x\r\n\r\n"] {
-        let mut client = door.connect().await;
+        let mut client = fixture.connect().await;
         client.send(input).await;
         assert_eq!(client.next_text().await, "closed");
     }
@@ -36,24 +36,24 @@ async fn what_is_no_request_is_answered_once_and_ends() {
 
 #[tokio::test]
 async fn one_client_too_many_is_told_so() {
-    let door = Door::open_with(|config| config.clients_max = 2).await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open_with(|config| config.clients_max = 2).await;
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("PING", &["+PONG"]).await;
     b.check("PING", &["+PONG"]).await;
-    let mut c = door.connect().await;
+    let mut c = fixture.connect().await;
     assert_eq!(c.next_text().await, "-ERR max number of clients reached");
     assert_eq!(c.next_text().await, "closed");
     b.check("QUIT", &["+OK", "closed"]).await;
-    door.connect().await.check("PING", &["+PONG"]).await;
+    fixture.connect().await.check("PING", &["+PONG"]).await;
 }
 
 #[tokio::test]
 async fn a_client_that_reads_late_gets_everything() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     let value = "v".repeat(100_000);
     client.check(&format!("SET k {value}"), &["+OK"]).await;
-    // 200 MB of replies do not fit any socket; the door reads no further until they are taken.
+    // 200 MB of replies do not fit any socket; the port reads no further until they are taken.
     let (mut reader, mut writer) = client.stream.into_split();
     let request = b"*2\r\n$3\r\nGET\r\n$1\r\nk\r\n".repeat(2_000);
     let writing = tokio::spawn(async move { writer.write_all(&request).await.map(|()| writer) });
@@ -69,8 +69,8 @@ async fn a_client_that_reads_late_gets_everything() {
 
 #[tokio::test]
 async fn a_reply_above_the_limit_is_an_error_in_its_place() {
-    let door = Door::open_with(|config| config.output_max = ByteSize::kib(1)).await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open_with(|config| config.output_max = ByteSize::kib(1)).await;
+    let mut client = fixture.connect().await;
     let (long, short) = ("v".repeat(2_000), "s".repeat(500));
     client.check(&format!("SET k {long}\nSET s {short}"), &["+OK", "+OK"]).await;
     let refused = |size: usize| {
@@ -95,9 +95,9 @@ async fn a_reply_above_the_limit_is_an_error_in_its_place() {
 }
 
 #[tokio::test]
-async fn more_words_than_the_door_takes_in_one_go_are_refused() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+async fn more_words_than_the_port_takes_in_one_go_are_refused() {
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     let refused = "-ERR 'config|get' with 5002 words exceeds limit of 4096";
     client.check(&format!("CONFIG GET{}", " a".repeat(5_000)), &[refused]).await;
     client.request(&format!("PUBSUB NUMSUB{}", " a".repeat(5_000))).await;
@@ -106,11 +106,11 @@ async fn more_words_than_the_door_takes_in_one_go_are_refused() {
 
 #[tokio::test]
 async fn a_subscriber_that_never_reads_is_cut() {
-    let door = Door::open_with(|config| {
+    let fixture = Fixture::open_with(|config| {
         config.output_pubsub_hard_max = ByteSize::mib(1);
     })
     .await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     let request = format!("PUBLISH c {}", "x".repeat(100_000));
     let mut published = 0;
@@ -133,8 +133,8 @@ async fn a_subscriber_that_never_reads_is_cut() {
 #[tokio::test(start_paused = true)]
 async fn a_silent_client_is_cut_and_a_listening_one_is_not() {
     let idle = Duration::from_secs(5);
-    let door = Door::open_with(|config| config.timeout_idle = idle).await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open_with(|config| config.timeout_idle = idle).await;
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     b.check("PING", &["+PONG"]).await;
     assert_eq!(b.next_text().await, "closed");
@@ -143,13 +143,13 @@ async fn a_silent_client_is_cut_and_a_listening_one_is_not() {
 
 #[tokio::test]
 async fn a_client_that_disconnects_leaves_nothing_behind() {
-    let door = Door::open().await;
-    let mut a = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut a = fixture.connect().await;
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     drop(a);
-    let mut b = door.connect().await;
+    let mut b = fixture.connect().await;
     until("one connection", || {
-        let count = door.node.pubsub.publish(Kind::Channel, b"c", Bytes::new(), false);
+        let count = fixture.node.pubsub.publish(Kind::Channel, b"c", Bytes::new(), false);
         futures_util::FutureExt::now_or_never(count.unwrap()) == Some(0)
     })
     .await;
@@ -162,9 +162,9 @@ async fn a_client_that_disconnects_leaves_nothing_behind() {
 #[cfg(target_os = "linux")]
 #[tokio::test]
 async fn the_kernel_asks_every_client_whether_it_is_there() {
-    fn timer(door: SocketAddr, client: SocketAddr) -> Option<(String, u64)> {
+    fn timer(fixture: SocketAddr, client: SocketAddr) -> Option<(String, u64)> {
         let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
-        let ends = [door.port(), client.port()].map(|port| format!(":{port:04X}"));
+        let ends = [fixture.port(), client.port()].map(|port| format!(":{port:04X}"));
         let rows = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
         let mut own = rows.filter(|row| row[1].ends_with(&ends[0]) && row[2].ends_with(&ends[1]));
         let (kind, ticks) = own.next()?[5].split_once(':').unwrap();
@@ -172,17 +172,18 @@ async fn the_kernel_asks_every_client_whether_it_is_there() {
     }
     for (seconds, ticks) in [(120, Some(12_000)), (0, None)] {
         let change = |config: &mut Config| config.tcp_keepalive = Duration::from_secs(seconds);
-        let door = Door::open_with(change).await;
-        let mut clients = [door.connect().await, door.connect().await, door.connect().await];
+        let fixture = Fixture::open_with(change).await;
+        let mut clients =
+            [fixture.connect().await, fixture.connect().await, fixture.connect().await];
         let setting = format!("['tcp-keepalive' '{seconds}']");
         clients[0].check("CONFIG GET tcp-keepalive", &[&setting]).await;
         clients[1].check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
         clients[2].request("BLPOP list 0").await;
-        until("a blocked client", || door.node.waits.load(Ordering::SeqCst) == 1).await;
+        until("a blocked client", || fixture.node.waits.load(Ordering::SeqCst) == 1).await;
         for client in &clients {
             let address = client.stream.local_addr().unwrap();
             until("the timer that is set", || {
-                let Some((kind, left)) = timer(door.server.address(), address) else {
+                let Some((kind, left)) = timer(fixture.server.address(), address) else {
                     return false;
                 };
                 ticks.map_or(kind == "00", |ticks| kind == "02" && left <= ticks && left > 0)

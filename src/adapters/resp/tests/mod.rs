@@ -1,4 +1,4 @@
-//! The door from outside: real sockets, against a node that is one keyspace and one pub/sub in memory.
+//! The port from outside: real sockets, against a node that is one keyspace and one pub/sub in memory.
 //!
 //! Owns the client and the node of these tests. Invariant: nothing waits by the clock; every wait has a deadline.
 
@@ -232,13 +232,13 @@ impl Backend for FakeNode {
     }
 }
 
-/// A door on a free port.
-struct Door {
+/// A server on a free port.
+struct Fixture {
     server: Server,
     node: Arc<FakeNode>,
 }
 
-impl Door {
+impl Fixture {
     async fn open() -> Self {
         Self::open_with(|_| {}).await
     }

@@ -10,13 +10,13 @@ use crate::pubsub::SubscribersReport;
 const SIZE: usize = 50_000;
 const COUNT: u64 = 600;
 
-/// A door at which at most a megabyte of messages waits for a client.
-async fn narrow_door() -> Door {
-    Door::open_with(|config| config.output_pubsub_hard_max = ByteSize::mib(1)).await
+/// A server at which at most a megabyte of messages waits for a client.
+async fn narrow_fixture() -> Fixture {
+    Fixture::open_with(|config| config.output_pubsub_hard_max = ByteSize::mib(1)).await
 }
 
-impl Door {
-    /// Publishes large messages that begin with their number, while the door's tasks run now and then.
+impl Fixture {
+    /// Publishes large messages that begin with their number, while the port's tasks run now and then.
     async fn flood(&self, channel: &str, numbers: std::ops::Range<u64>) {
         for number in numbers {
             let payload = format!("{number:05}{}", "x".repeat(SIZE));
@@ -57,14 +57,14 @@ impl Client {
 
 #[tokio::test]
 async fn a_slow_subscriber_by_oldest_stays_and_is_told_each_gap() {
-    let door = narrow_door().await;
-    let mut a = door.connect().await;
+    let fixture = narrow_fixture().await;
+    let mut a = fixture.connect().await;
     a.request("HELLO 3\nQUORATE.SUBSCRIBER POLICY oldest\nSUBSCRIBE c").await;
     assert!(a.next_text().await.starts_with('{'));
     assert_eq!(a.next_text().await, "+OK");
     assert_eq!(a.next_text().await, ">['subscribe' 'c' :1]");
-    door.flood("c", 0..COUNT).await;
-    let report = door.subscribers();
+    fixture.flood("c", 0..COUNT).await;
+    let report = fixture.subscribers();
     assert!(report.queues.queued_bytes <= 1 << 20, "{report:?}");
     let (mut next, mut lost, mut all_lost) = (0, 0, 0);
     while next < COUNT {
@@ -80,8 +80,8 @@ async fn a_slow_subscriber_by_oldest_stays_and_is_told_each_gap() {
         }
     }
     assert!(all_lost > 0);
-    assert_eq!(door.subscribers().queues.counters.lost_slow, all_lost);
-    let mut b = door.connect().await;
+    assert_eq!(fixture.subscribers().queues.counters.lost_slow, all_lost);
+    let mut b = fixture.connect().await;
     b.request("INFO pubsub\nCLIENT LIST TYPE pubsub").await;
     let info = b.next_text().await;
     assert!(info.contains(&format!("pubsub_lost_slow:{all_lost}\r\n")), "{info}");
@@ -92,18 +92,18 @@ async fn a_slow_subscriber_by_oldest_stays_and_is_told_each_gap() {
 
 #[tokio::test]
 async fn losses_are_only_counted_on_resp2_or_when_they_are_off() {
-    let door = narrow_door().await;
+    let fixture = narrow_fixture().await;
     for hello in [
         "HELLO 2\nQUORATE.SUBSCRIBER POLICY oldest",
         "HELLO 3\nQUORATE.SUBSCRIBER LOSSES off POLICY OLDEST",
     ] {
-        let mut a = door.connect().await;
+        let mut a = fixture.connect().await;
         a.request(hello).await;
         a.next().await.unwrap();
         assert_eq!(a.next_text().await, "+OK");
         a.request("SUBSCRIBE c").await;
         a.next().await.unwrap();
-        door.flood("c", 0..COUNT).await;
+        fixture.flood("c", 0..COUNT).await;
         let (mut next, mut heard) = (0, 0);
         while next < COUNT {
             let Heard::Number(number) = a.hear().await else { panic!("a loss is told") };
@@ -118,15 +118,15 @@ async fn losses_are_only_counted_on_resp2_or_when_they_are_off() {
 
 #[tokio::test]
 async fn a_slow_subscriber_by_latest_gets_the_newest_of_each_channel() {
-    let door = narrow_door().await;
-    let mut a = door.connect().await;
+    let fixture = narrow_fixture().await;
+    let mut a = fixture.connect().await;
     a.request("HELLO 3\nQUORATE.SUBSCRIBER POLICY latest\nSUBSCRIBE a b").await;
     for _ in 0..4 {
         a.next().await.unwrap();
     }
     for step in 0..COUNT / 2 {
-        door.flood("a", 2 * step..2 * step + 1).await;
-        door.flood("b", 2 * step + 1..2 * step + 2).await;
+        fixture.flood("a", 2 * step..2 * step + 1).await;
+        fixture.flood("b", 2 * step + 1..2 * step + 2).await;
     }
     let (mut last, mut heard) = (0, 0);
     while last < COUNT - 1 {
@@ -134,7 +134,7 @@ async fn a_slow_subscriber_by_latest_gets_the_newest_of_each_channel() {
         assert!(number >= last);
         (last, heard) = (number, heard + 1);
     }
-    let counters = door.subscribers().queues.counters;
+    let counters = fixture.subscribers().queues.counters;
     assert_eq!((counters.lost_slow, counters.replaced), (0, COUNT - heard));
     assert!(counters.replaced > 0);
     a.check_quiet().await;
@@ -142,11 +142,11 @@ async fn a_slow_subscriber_by_latest_gets_the_newest_of_each_channel() {
 
 #[tokio::test]
 async fn what_waits_stands_before_the_confirmation_that_it_is_over() {
-    let door = Door::open().await;
-    let mut a = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut a = fixture.connect().await;
     a.check("SUBSCRIBE c\nQUORATE.SUBSCRIBER CAUSAL on", &["['subscribe' 'c' :1]", "+OK"]).await;
-    door.flood("c", 0..COUNT).await;
-    assert!(door.subscribers().queues.queued_bytes > 1 << 20);
+    fixture.flood("c", 0..COUNT).await;
+    assert!(fixture.subscribers().queues.queued_bytes > 1 << 20);
     a.request("UNSUBSCRIBE c\nPING").await;
     for expected in 0..COUNT {
         let Heard::Number(number) = a.hear().await else { panic!("a loss is told") };
@@ -160,23 +160,23 @@ async fn what_waits_stands_before_the_confirmation_that_it_is_over() {
 
 #[tokio::test]
 async fn a_subscriber_that_is_cut_holds_no_more_than_its_limit() {
-    let door = narrow_door().await;
-    let mut a = door.connect().await;
+    let fixture = narrow_fixture().await;
+    let mut a = fixture.connect().await;
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     let mut most = 0;
-    while door.subscribers().subscribers > 0 {
-        door.flood("c", 0..1).await;
-        most = most.max(door.subscribers().queues.queued_bytes);
+    while fixture.subscribers().subscribers > 0 {
+        fixture.flood("c", 0..1).await;
+        most = most.max(fixture.subscribers().queues.queued_bytes);
     }
     assert!(most <= 1 << 20, "{most}");
-    assert_eq!(door.subscribers().queues.counters.overflows, 1);
+    assert_eq!(fixture.subscribers().queues.counters.overflows, 1);
     while a.next().await.is_some() {}
 }
 
 #[tokio::test]
 async fn choices_are_told_refused_whole_and_forgotten_by_reset() {
-    let door = Door::open().await;
-    let mut a = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut a = fixture.connect().await;
     let told = |policy: &str, losses: &str, causal: &str| {
         format!(
             "['policy' '{policy}' 'losses' '{losses}' 'causal' '{causal}' 'queued' :0 'queued-bytes' :0 'lost-slow' :0 \

@@ -6,8 +6,8 @@ use super::*;
 
 #[tokio::test]
 async fn resp2_subscriber_hears_and_may_do_little_else() {
-    let door = Door::open().await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open().await;
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("SUBSCRIBE a b", &["['subscribe' 'a' :1]", "['subscribe' 'b' :2]"]).await;
     a.check("SUBSCRIBE a", &["['subscribe' 'a' :2]"]).await;
     a.check("PSUBSCRIBE a*", &["['psubscribe' 'a*' :3]"]).await;
@@ -39,8 +39,8 @@ async fn resp2_subscriber_hears_and_may_do_little_else() {
 
 #[tokio::test]
 async fn sharded_channels_are_a_space_of_their_own() {
-    let door = Door::open().await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open().await;
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check(
         "SUBSCRIBE c\nSSUBSCRIBE c d",
         &["['subscribe' 'c' :1]", "['ssubscribe' 'c' :1]", "['ssubscribe' 'd' :2]"],
@@ -72,10 +72,10 @@ async fn sharded_channels_are_a_space_of_their_own() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn a_subscription_has_ended_for_all_when_its_client_knows_it() {
-    let door = Door::open().await;
-    let mut b = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut b = fixture.connect().await;
     for _ in 0..300 {
-        let mut a = door.connect().await;
+        let mut a = fixture.connect().await;
         a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
         a.check("PSUBSCRIBE c*", &["['psubscribe' 'c*' :2]"]).await;
         b.check("PUBLISH c x", &[":2"]).await;
@@ -92,8 +92,8 @@ async fn a_subscription_has_ended_for_all_when_its_client_knows_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
 async fn what_was_published_before_a_request_stands_before_its_reply() {
-    let door = Door::open().await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open().await;
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     let message = "['message' 'c' 'x']";
     for (request, reply) in [("PING", "['pong' '']"), ("RESET", "+RESET")] {
         for _ in 0..300 {
@@ -106,8 +106,8 @@ async fn what_was_published_before_a_request_stands_before_its_reply() {
 
 #[tokio::test]
 async fn resp3_pushes_follow_the_reply_and_never_stand_in_exec() {
-    let door = Door::open().await;
-    let mut a = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut a = fixture.connect().await;
     a.request("HELLO 3\nSUBSCRIBE c\nPSUBSCRIBE c*").await;
     assert!(a.next_text().await.starts_with('{'));
     assert_eq!(a.next_text().await, ">['subscribe' 'c' :1]");
@@ -125,8 +125,8 @@ async fn resp3_pushes_follow_the_reply_and_never_stand_in_exec() {
 
 #[tokio::test]
 async fn subscribing_inside_multi_confirms_in_exec() {
-    let door = Door::open().await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open().await;
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("MULTI\nSUBSCRIBE ch\nEXEC", &["+OK", "+QUEUED", "[['subscribe' 'ch' :1]]"]).await;
     b.check("PUBLISH ch x", &[":1"]).await;
     assert_eq!(a.next_text().await, "['message' 'ch' 'x']");
@@ -134,8 +134,8 @@ async fn subscribing_inside_multi_confirms_in_exec() {
 
 #[tokio::test]
 async fn messages_stay_in_order_through_a_pipeline_of_publishes() {
-    let door = Door::open().await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open().await;
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     let lines: Vec<String> = (0..500).map(|n| format!("PUBLISH c {n}")).collect();
     b.check(&lines.join("\n"), &[":1"; 500]).await;
@@ -147,19 +147,19 @@ async fn messages_stay_in_order_through_a_pipeline_of_publishes() {
 
 #[tokio::test]
 async fn publish_comes_after_the_writes_before_it() {
-    let door = Door::open().await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open().await;
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("SUBSCRIBE c", &["['subscribe' 'c' :1]"]).await;
     b.check("SET k v\nPUBLISH c go\nSET k w\nPUBLISH c on", &["+OK", ":1", "+OK", ":1"]).await;
-    assert_eq!(*door.node.batches.lock(), [1, 1]);
+    assert_eq!(*fixture.node.batches.lock(), [1, 1]);
     assert_eq!(a.next_text().await, "['message' 'c' 'go']");
     assert_eq!(a.next_text().await, "['message' 'c' 'on']");
 }
 
 #[tokio::test]
 async fn binary_channels_and_payloads_pass_as_they_are() {
-    let door = Door::open().await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open().await;
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.send(b"*2\r\n$9\r\nSUBSCRIBE\r\n$4\r\n\r\n\0\xff\r\n").await;
     assert!(a.next().await.is_some());
     b.send(b"*3\r\n$7\r\nPUBLISH\r\n$4\r\n\r\n\0\xff\r\n$0\r\n\r\n").await;

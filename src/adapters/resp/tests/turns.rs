@@ -1,6 +1,6 @@
 //! One client with much to do, and others who want their turn.
 //!
-//! Owns requests that would keep a thread for long if the door did them in one go. A test has one thread for the door, its client and
+//! Owns requests that would keep a thread for long if the port did them in one go. A test has one thread for the port, its client and
 //! a task that counts how often it runs: it runs once for each pause that the others make.
 
 use super::*;
@@ -36,8 +36,8 @@ fn after(count: usize) -> impl FnMut(&Value) -> bool {
 
 #[tokio::test]
 async fn a_long_pipeline_lets_others_run() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     for request in ["PING\r\n", "NO\r\n", "*1\r\n$4\r\nPING\r\n"] {
         let pipeline = request.repeat(20_000);
         let turns = turns_of_others(&mut client, pipeline.as_bytes(), after(20_000)).await;
@@ -53,8 +53,8 @@ async fn a_long_pipeline_lets_others_run() {
 
 #[tokio::test]
 async fn many_channels_and_large_replies_let_others_run() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     let names: Vec<String> = (0..20_000).map(|number| format!("n{number}")).collect();
     let names = names.join(" ");
     for (command, replies) in [("RPUSH l", 1), ("SUBSCRIBE", 20_000), ("UNSUBSCRIBE", 20_000)] {

@@ -6,8 +6,8 @@ use super::*;
 
 #[tokio::test]
 async fn monitor_shows_what_others_send_and_no_secrets() {
-    let door = Door::open().await;
-    let (mut monitor, mut other) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open().await;
+    let (mut monitor, mut other) = (fixture.connect().await, fixture.connect().await);
     monitor.check("MONITOR", &["+OK"]).await;
     other.check("SELECT 3\nSET k a\"b\nCONFIG GET save\nnosuch", &["+OK", "+OK"]).await;
     other.request("AUTH secret\nMULTI\nGET k\nEXEC").await;
@@ -39,8 +39,8 @@ impl Client {
 
 #[tokio::test]
 async fn slowlog_keeps_the_latest_commands_that_took_long() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     client.check("CLIENT SETNAME me\nGET k\nSLOWLOG LEN", &["+OK", "nil", ":0"]).await;
     client.check("CONFIG SET slowlog-log-slower-than 0 slowlog-max-len 2", &["+OK"]).await;
     client.check("GET k\nSET k v", &["nil", "+OK"]).await;
@@ -60,8 +60,8 @@ async fn slowlog_keeps_the_latest_commands_that_took_long() {
 
 #[tokio::test]
 async fn a_pause_holds_up_writes_or_all_until_it_ends() {
-    let door = Door::open().await;
-    let (mut a, mut b) = (door.connect().await, door.connect().await);
+    let fixture = Fixture::open().await;
+    let (mut a, mut b) = (fixture.connect().await, fixture.connect().await);
     a.check("SET k v\nCLIENT PAUSE 1000000 WRITE", &["+OK", "+OK"]).await;
     b.check("GET k", &["'v'"]).await;
     b.request("GET k\nSET k w\nGET k").await;
@@ -72,7 +72,7 @@ async fn a_pause_holds_up_writes_or_all_until_it_ends() {
 
     a.check("CLIENT PAUSE 1000000", &["+OK"]).await;
     b.request("PING").await;
-    let mut c = door.connect().await;
+    let mut c = fixture.connect().await;
     c.check("CLIENT UNPAUSE", &["+OK"]).await;
     assert_eq!(b.next_text().await, "+PONG");
     a.check("CLIENT PAUSE 20 ALL\nPING", &["+OK", "+PONG"]).await;
@@ -87,8 +87,8 @@ async fn a_pause_holds_up_writes_or_all_until_it_ends() {
 
 #[tokio::test]
 async fn config_set_confirms_what_holds_and_what_makes_no_difference() {
-    let door = Door::open().await;
-    let mut client = door.connect().await;
+    let fixture = Fixture::open().await;
+    let mut client = fixture.connect().await;
     for (request, reply) in [
         ("notify-keyspace-events Ex", "+OK"),
         ("timeout 0", "+OK"),
