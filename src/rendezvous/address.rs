@@ -1,7 +1,8 @@
-//! The address of a process in a fleet: the one by which its machine reaches the seeds, and the first free port.
+//! Chooses a process's address in a fleet: the one from which its machine reaches the seeds, and
+//! the first free port.
 //!
-//! Owns that choice. Sends no packet and asks no service but DNS. Invariant: all machines that can use IPv4 for a seed do, so that they
-//! choose one family.
+//! Sends no packet, and uses no service except DNS. Invariant: every machine that can reach a seed
+//! by IPv4 uses IPv4, so that all choose the same family.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, UdpSocket};

@@ -1,6 +1,6 @@
 //! Why a process is in no cluster.
 //!
-//! Owns the error of the room. Invariant: an error tells whether somebody must change something before another try can succeed.
+//! Invariant: an error says whether the user must change something before a retry can succeed.
 
 use std::fmt::Display;
 use std::path::{Path, PathBuf};

@@ -1,10 +1,11 @@
 //! Keeps release 0.2.0 from starting with an empty state in a folder whose files it cannot read.
 //!
-//! That release begins without a state or a journal entry that it cannot read, and then removes the journals. From feature level 3 on,
-//! three things stop it. Journals have names that it ignores. `state` is always there: a saved state, or else a marker of a format
-//! that it refuses. And `state.damaged`, where it would move that file, is a folder, so that its start fails.
+//! That release ignores a state or journal entry that it cannot read, starts without it, and then
+//! removes the journals. From feature level 3 on, three things stop it. Journals have names that it
+//! ignores. The file `state` always exists: a saved state, or else a marker in a format that it
+//! refuses. And `state.damaged`, to which it would move that file, is a folder, so its start fails.
 //!
-//! Owns the marker and that folder. Invariant: the marker never replaces a saved state.
+//! Invariant: the marker never replaces a saved state.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Seek, Write};

@@ -1,9 +1,11 @@
-//! A process of a fleet on its machine: its port, its neighbours, and the state that earlier processes have left.
+//! A fleet process on its machine: its port, its neighbours, and the state that earlier processes
+//! have left.
 //!
-//! Owns the machine's part. `node/fleet` founds or joins the cluster. Invariant: while any process of the fleet lives on a machine, one
-//! of them answers at the port of the URL, or does so within two seconds.
+//! `node/fleet` bootstraps or joins the cluster. Invariant: while any process of the fleet runs on
+//! a machine, one of them answers at the URL's port, or does so within two seconds.
 //!
-//! The folder is `<cluster>.<tag of the secret>`, beside those of clusters of one machine. It also has `<node id>.address`.
+//! The folder is `<cluster>.<tag of the secret>`, beside those of clusters of one machine. It also
+//! has `<node id>.address`.
 
 use std::net::{SocketAddr, UdpSocket};
 use std::path::Path;

@@ -1,7 +1,8 @@
-//! The journal of a voter: its state in the meeting folder, for the case that all processes are killed.
+//! A voter's journal: a copy of its state in the meeting folder, in case all processes are killed.
 //!
-//! Owns when a journal is begun, written, renewed and given up. Its files are in `journal_files.rs`. Entries are not synced: they
-//! outlive their process, not their machine. Invariant: a journal goes on until the base of the next one is whole.
+//! Decides when a journal is begun, written, renewed and discarded. `journal_files.rs` has the
+//! files. Entries are not synced, so they survive their process but not their machine. Invariant: a
+//! journal continues until the base of the next one is complete.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
-//! The files of journals.
+//! The names and the format of journal files.
 //!
-//! Owns their names and their form. Does not decide who writes one, and `replay.rs` reads them. Invariants: a journal counts only when
-//! its base is there; a file that release 0.2.0 cannot read has a name that it ignores.
+//! `replay.rs` reads them. Invariants: a journal counts only if its base exists; a file that
+//! release 0.2.0 cannot read has a name that it ignores.
 //!
 //! ```text
 //! feature level 2        from level 3 on

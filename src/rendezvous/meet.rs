@@ -1,8 +1,9 @@
-//! Who forms the cluster and who joins it.
+//! Decides which process bootstraps the cluster and which ones join it.
 //!
-//! Owns the decision. Invariants: who forms has the turn alone until it is a member for all to see; who joins shares the turn
-//! until it is one, so that nobody can form a second cluster meanwhile; whoever could not join gives its node up before it gives
-//! the turn back; a saved state is loaded or removed before anybody serves; and a start that cannot read a file removes none.
+//! Invariants: the bootstrapping process holds the folder's lock exclusively until it is visible as
+//! a member; a joining process holds it shared until it is a member, so no second cluster can form
+//! meanwhile; a process that fails to join stops its node before it releases the lock; a saved
+//! state is loaded or removed before any node serves; a start that cannot read a file removes none.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,7 +1,6 @@
-//! The folder in which the processes of one cluster meet.
+//! The folder in which the processes of one cluster meet: the names and formats of its files.
 //!
-//! Owns the names and the form of its files. Does not decide who forms or joins. Invariant: a member is shown only while its
-//! process lives, and only once it is in the cluster.
+//! Invariant: a member is listed only after it has joined, and only while its process is alive.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

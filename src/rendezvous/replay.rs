@@ -1,7 +1,8 @@
-//! The way from journals back to a state.
+//! Rebuilds a state from journals.
 //!
-//! Owns which journal is the newest, and what counts as damage. Changes no file. Invariants: a later epoch beats a longer log; and
-//! whatever cannot be read is an error, except a torn last entry and the entries that a power cut has left unsynced.
+//! Chooses the newest journal, and changes no file. Invariants: a later epoch beats a longer log;
+//! unreadable data is an error, except for a torn last entry and for entries that a power cut left
+//! unsynced.
 
 use bytes::Bytes;
 

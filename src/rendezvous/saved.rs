@@ -1,7 +1,7 @@
-//! The state that the last process has left behind for the next one.
+//! The state file that the last process leaves for the next one.
 //!
-//! Owns the file: its writing, its age, and what becomes of it. Its form is that of a backup. Does not decide who saves or loads.
-//! Invariants: it appears whole or not at all, also after a power cut, and this user alone can read it.
+//! Writes it in the format of a backup, checks its age, and disposes of it. Invariants: it appears
+//! complete or not at all, also after a power cut; only this user can read it.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Write};

@@ -1,9 +1,10 @@
-//! The place of one member among the others, from the moment it is shown to them until its process has left.
+//! A member's files in the meeting folder, from when it is listed until its process has left. Also
+//! decides which member leaves last.
 //!
-//! Owns the member's files, and the question who is the last to leave. Invariants: a member counts on others only while it has the
-//! door and sees one that stays, so that of several that leave at once one stays to the end; it is shown until they have taken
-//! over, or it has found that nobody is left who could; and the last one keeps the door until the state is saved, so that no
-//! other cluster begins meanwhile.
+//! Invariants: a member relies on others only while it holds the entry lock and sees one that
+//! stays, so one of several leaving members stays to the end; it is listed until they have taken
+//! over, or until none is left that could; the last member holds the entry lock until the state is
+//! saved, so no other cluster starts meanwhile.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! `GET /backup`: the whole state as the bytes of a backup file; with `?format=rdb`, as those of an RDB file of Redis.
+//! `GET /backup`: the whole state as a backup file, or with `?format=rdb` as a Redis RDB file.
 //!
-//! Owns the path and who may ask for it: it has no password, so that it gives the state out to this machine alone.
-//! Invariant: an answer that was cut short lacks the piece that says it is whole.
+//! It has no password, so it answers only requests from this machine. Invariant: a truncated answer
+//! lacks the final piece that marks it complete.
 
 use std::convert::Infallible;
 

@@ -1,7 +1,7 @@
-//! Who has made a request.
+//! Decides whether a request comes from this machine.
 //!
-//! Owns the judgement whether that is this machine. Asks for no password. Invariant: a proxy of this machine does not lend its address
-//! to others, if it says that it passes their requests on; nor does a browser, for a site whose name leads here (DNS rebinding).
+//! Invariant: a request is not local if a local proxy says that it forwards it, or if a browser
+//! sends it for a site whose name resolves to this machine (DNS rebinding).
 
 use std::net::IpAddr;
 

@@ -1,6 +1,6 @@
-//! The settings of the HTTP port.
+//! The settings of the HTTP port: the `[http]` table.
 //!
-//! Owns `[http]`. Invariant: without a word it is open to this machine only.
+//! Invariant: by default it is open to this machine only.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

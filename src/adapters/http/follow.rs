@@ -1,7 +1,7 @@
-//! `/follow`: an operator looks at the bridge to a Redis, or gives it an order.
+//! `/follow`: lets an operator inspect the bridge to a Redis, or give it an order.
 //!
-//! Owns who may ask: only this machine. An order stands in a header, which no web page can send by itself. Invariant: `GET` changes
-//! nothing.
+//! Only this machine may call it. An order is in a header that no web page can send by itself.
+//! Invariant: `GET` changes nothing.
 
 use axum::Router;
 use axum::extract::{ConnectInfo, State};

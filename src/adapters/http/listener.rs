@@ -1,7 +1,7 @@
-//! The bounded listener below the HTTP server: so many connections, each alive only while it is answered.
+//! The TCP listener below the HTTP server, which limits the number and idle time of connections.
 //!
-//! Owns the count and the deadline. Does not know HTTP. Invariant: a connection on which nothing was written for
-//! `request_timeout` ends, whatever trickles in, and gives its place back.
+//! Invariant: a connection to which nothing was written for `request_timeout` is closed and frees
+//! its slot, even if bytes still trickle in.
 
 use std::future::Future;
 use std::io;

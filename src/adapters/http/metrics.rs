@@ -1,8 +1,7 @@
 //! The status as Prometheus text.
 //!
-//! Owns the names of the metrics, which dashboards read: they are added, never renamed. Gathers nothing. Invariant: a label
-//! value is escaped, so that no name can forge a line.
-//! Source: Prometheus text exposition format 0.0.4.
+//! Dashboards read the names, so metrics are added but never renamed. Invariant: label values are
+//! escaped, so no name can forge a line. Source: Prometheus text exposition format 0.0.4.
 
 use std::fmt::{Display, Write as _};
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Whether a command may run now, and whether it runs or is queued: Redis' checks in Redis' order.
+//! Decides whether a command runs, is queued or is refused, with Redis' checks in Redis' order.
 //!
-//! Owns the order (unknown, arity, password, subscriber, MULTI). Runs nothing. Invariant: a refusal inside MULTI makes EXEC
-//! fail. Source: Redis 7.2, `processCommand`.
+//! The order is: unknown command, arity, password, subscriber mode, MULTI. Invariant: a refusal
+//! inside MULTI makes EXEC fail. Source: Redis 7.2, `processCommand`.
 
 use bytes::Bytes;
 

@@ -1,6 +1,6 @@
-//! What the port needs of a node, so that it can be tested against another one.
+//! The trait through which the Redis port uses a node, so that tests can replace the node.
 //!
-//! Owns the trait and nothing that happens behind it. Invariant: it mirrors [`Node`], name by name.
+//! Invariant: its methods have the names of those of [`Node`].
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! The commands of a pipeline that go to the node together, and the places of their replies.
+//! The commands of a pipeline that go to the node together, and the slots for their replies.
 //!
-//! Owns the order of replies between what the node answers, what was refused and what was published. Executes nothing.
-//! Invariant: there are as many slots for the node as requests, in the same order.
+//! Keeps the node's replies, refusals and publish counts in order. Invariant: each request to the
+//! node has one slot, in the same order.
 
 use crate::bridge::Verbatim;
 use crate::command::{Error, Operation, Request};

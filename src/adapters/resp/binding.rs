@@ -1,8 +1,8 @@
-//! With whose end the writes of one connection go: `QUORATE.BIND`, and the patterns of the configuration.
+//! Decides which owner a connection's writes are bound to, from `QUORATE.BIND` and the configured
+//! patterns.
 //!
-//! Owns the client's choice and what it means for a command. Does not release anything: the node does, when the connection's
-//! [`Client`] is dropped. Invariant: an operation is bound to this connection only through its [`Client`], so that its end is
-//! not missed.
+//! The node releases them when the connection's [`Client`] is dropped. Invariant: an operation is
+//! bound to this connection only through its [`Client`], so its end is never missed.
 
 use bytes::Bytes;
 

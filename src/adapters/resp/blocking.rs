@@ -1,8 +1,9 @@
-//! A client that waits for an element of a list, for an entry of a stream, for the reply to a request, or for the end of a pause.
+//! A client that waits for a list element, a stream entry, the reply to a request, or the end of a
+//! pause.
 //!
-//! Owns when the wait ends: the command's time-out, CLIENT UNBLOCK, or the end of the connection. Does not serve it: the
-//! node or a responder does. Whether the client has what it was served stands in `handed.rs`. Invariant: while it waits,
-//! nothing that the client sends behind it runs.
+//! Ends the wait on the command's timeout, on CLIENT UNBLOCK, or when the connection ends.
+//! `handed.rs` checks that the client received its element. Invariant: while a client waits, none
+//! of its later commands runs.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

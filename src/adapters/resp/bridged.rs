@@ -1,8 +1,8 @@
-//! A connection at a node that has a bridge to a Redis.
+//! Routes a connection's commands on a node with a bridge to a Redis.
 //!
-//! Owns which commands go to Redis while that takes the writes: those on keys, and the few that are named here. Logins and
-//! subscriptions stay at the port, so no client is disconnected when the side changes. Invariant: a pass is never held while the port
-//! waits for a client to read.
+//! While Redis takes the writes, commands on keys and a few others go there. Logins and
+//! subscriptions stay here, so a change of sides disconnects no client. Invariant: a pass is never
+//! held while the port waits for a client to read.
 
 use bytes::Bytes;
 

@@ -1,7 +1,6 @@
-//! The settings of the Redis port.
+//! The settings of the Redis port: the `[resp]` table.
 //!
-//! Owns `[resp]`. Does not open anything. Invariant: without a word the port is open to this machine only; each limit is
-//! enforced where its key says.
+//! Invariant: by default it is open to this machine only.
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

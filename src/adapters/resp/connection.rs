@@ -1,7 +1,8 @@
-//! One client's connection, without its socket: what it has chosen, queued, watched and subscribed to.
+//! The state of one client's connection: its options, queued commands, watches, subscriptions and
+//! reply buffer.
 //!
-//! Owns the state that commands read and change, and the buffer their replies go to. Does not read or write the socket
-//! and gives no order of its own: `drive.rs` does. Invariant: what is in `out` is whole replies and pushes only.
+//! `drive.rs` handles the socket and the order. Invariant: `out` holds only complete replies and
+//! pushes.
 
 use std::sync::Arc;
 

@@ -1,7 +1,8 @@
-//! Where clients find the ports of the other nodes, and what those who follow one of them are told.
+//! Tells clients where the other nodes' Redis ports are.
 //!
-//! Owns the address that this port tells, the choice of the node that SENTINEL names, and the message `+switch-master`. Does
-//! not know which nodes serve: `node` does. Invariant: a node that is named has just answered, or is this one.
+//! Announces this port's address, chooses the node that SENTINEL names, and publishes
+//! `+switch-master`. `node` knows which nodes serve. Invariant: a named node is this one, or has
+//! just answered.
 
 use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddr};

@@ -1,8 +1,7 @@
-//! The life of one connection: read, decode, run in order, answer, and wait for what comes next.
+//! The loop of one connection: read, decode, run in order, reply, wait.
 //!
-//! Owns the order of things and back-pressure. Knows no single command. Invariants: replies come in the order of the
-//! requests; a push stands between replies, after those of the requests that came before it; what waits for a client is
-//! bounded.
+//! Owns the order and the back pressure. Invariants: replies come in the order of the requests; a
+//! push comes between replies, after those of earlier requests; the output for a client is bounded.
 //!
 //! ```text
 //! bytes → requests → [keyspace commands: one batch] → node → replies → bytes

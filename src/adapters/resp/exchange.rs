@@ -1,7 +1,7 @@
-//! What passes between a connection and its socket: replies and pushes out, requests in.
+//! Moves replies and pushes to a connection's socket, and requests from it.
 //!
-//! Owns how long a client may be silent or take nothing. Runs no request: `drive.rs` does. Invariant: whatever it waits for, the end of
-//! the connection is noticed.
+//! Limits how long a client may be silent or not read. Invariant: every wait here notices the end
+//! of the connection.
 
 use std::sync::Arc;
 

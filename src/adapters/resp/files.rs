@@ -1,7 +1,8 @@
-//! How many clients the process has file descriptors for, and what is left to say when there is none for the next client.
+//! Limits the clients to the available file descriptors, and refuses the next client with an error.
 //!
-//! Owns the share that clients leave to the node, and one descriptor in reserve. Does not change the limit of the process, which
-//! may be that of a game server: the `quorate` program raises its own. Invariant: a client that cannot be served is told so.
+//! Leaves a share to the node, and keeps one descriptor in reserve. Does not change the process's
+//! limit, because the process may be a game server; the `quorate` program raises its own.
+//! Invariant: a client that cannot be served is told so.
 
 use std::fs::File;
 use std::io;

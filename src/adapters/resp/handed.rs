@@ -1,8 +1,8 @@
-//! Whether a client has what it took off a list by a blocking pop.
+//! Decides whether a client has received the element of its blocking pop.
 //!
-//! Owns what "has" means at a socket: the whole reply was written to it, and no reset has come back, neither until the client
-//! asks for something else nor for a moment. The system of a client that has gone answers with a reset, and so does one whose
-//! client ends without having read everything. Invariant: one such reply at a time is under way for each connection.
+//! It has if the whole reply was written, and no TCP reset came back before its next request or
+//! within a short time. The system sends a reset for a client that is gone, or that ends without
+//! reading everything. Invariant: each connection has at most one such reply in flight.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! TCP keep-alive: how a client is noticed whose machine vanished without a word.
+//! TCP keep-alive, which detects a client whose machine has vanished.
 //!
-//! Owns when and how often the kernel asks. Does not end a connection: the kernel does, and the connection's task reads its
-//! error. Invariant: it holds for every client, also one that is subscribed or blocked, from whom nothing is expected.
+//! The kernel ends the connection, and the connection's task reads the error. Invariant: it covers
+//! every client, including subscribed and blocked ones that send nothing.
 
 use std::io;
 use std::time::Duration;

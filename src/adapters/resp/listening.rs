@@ -1,7 +1,7 @@
-//! What one connection listens to, and how: its subscriber, its counts and its choices.
+//! One connection's subscriber, with its counts and its `QUORATE.SUBSCRIBER` options.
 //!
-//! Owns what `QUORATE.SUBSCRIBER` sets and how deliveries are written. Does not deliver. Invariant: a message or a loss is
-//! one whole push; on RESP2 a loss is only counted, because no client expects it there.
+//! Encodes deliveries. Invariant: a message or a loss is one complete push. On RESP2 a loss is only
+//! counted, because clients do not expect it.
 
 use super::backend::Backend;
 use crate::pubsub::{

@@ -1,8 +1,9 @@
-//! The Redis port: any Redis client, at any node.
+//! The Redis port: any Redis client can use any node.
 //!
-//! Owns the listener, the connections, their order, limits and passwords, and the commands that need no replicated data.
-//! Does not parse the protocol (`resp`) and does not know what a command on the keyspace does (`command`, `keyspace`).
-//! Invariant: whatever a client sends is bounded, answered in its order, and looks like one standalone Redis 7.2.
+//! Owns the listener, the connections with their order, limits and passwords, and the commands that
+//! need no replicated data. `resp` parses the protocol, and `command` and `keyspace` define the
+//! other commands. Invariant: a client's input is bounded and answered in order, as by one
+//! standalone Redis 7.2.
 
 mod admit;
 mod backend;

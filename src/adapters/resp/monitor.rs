@@ -1,7 +1,8 @@
-//! What MONITOR shows: the commands that clients send to this node.
+//! MONITOR: formats the commands that clients send to this node, and queues them for each
+//! monitoring connection.
 //!
-//! Owns the lines and the queue of each connection that reads them. Does not write to a socket. Invariants: without such a connection
-//! a command costs one look at a number; a queue is bounded, and what does not fit is counted and told.
+//! Invariants: without such a connection, a command costs one load of a counter; each queue is
+//! bounded, and dropped lines are counted and reported.
 
 use std::collections::VecDeque;
 use std::fmt::Write as _;

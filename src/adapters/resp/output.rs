@@ -1,7 +1,7 @@
-//! What waits for one client, in its order: encoded bytes, and large replies that are encoded as the client takes them.
+//! One client's pending output, in order: encoded bytes, and large replies that are encoded as the
+//! client reads.
 //!
-//! Owns the order, and which reply is copied. Does not write to the socket. Invariant: beside a large reply there are at most
-//! [`PART`] bytes of its encoding, however long it is.
+//! Invariant: at most [`PART`] bytes of a large reply are encoded at a time, however long it is.
 
 use std::collections::VecDeque;
 

@@ -1,6 +1,7 @@
 //! CLIENT PAUSE: clients of this node wait before their next command runs.
 //!
-//! Owns until when, and for which commands. Does not wait itself: `blocking.rs` does. Invariant: a pause ends by itself.
+//! Records until when, and for which commands. `blocking.rs` does the waiting. Invariant: a pause
+//! ends by itself.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! Who is connected: what CLIENT LIST shows, CLIENT KILL ends and CLIENT UNBLOCK wakes.
+//! The connected clients, for CLIENT LIST, CLIENT KILL and CLIENT UNBLOCK.
 //!
-//! Owns a card for each connection and the limit of how many there are. Does not own the connections. Invariant: a card
-//! stands here exactly as long as its connection's task holds its [`Seat`].
+//! Keeps a card for each connection, and limits their number. Invariant: a card exists exactly as
+//! long as its connection's task holds its [`Seat`].
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

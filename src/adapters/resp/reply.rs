@@ -1,6 +1,6 @@
-//! Replies of the keyspace as bytes of the client's protocol version.
+//! Encodes a [`Reply`] of the keyspace in the client's protocol version, at once or in parts.
 //!
-//! Owns which RESP type each [`Reply`] becomes, at once or in parts. Decides nothing else. Invariant: one reply in, one reply out.
+//! Invariant: one reply becomes exactly one RESP reply.
 
 use bytes::{Bytes, BytesMut};
 

@@ -1,6 +1,6 @@
-//! A `RESTORE` whose time or payload is wrong.
+//! Chooses between the two errors of a `RESTORE` with a bad time or payload.
 //!
-//! Owns which of two errors its client gets. Invariant: the node only reads whether the key exists, which every feature level can do.
+//! Invariant: the node only reads whether the key exists, which works at every feature level.
 
 use bytes::Bytes;
 

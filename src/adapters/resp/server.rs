@@ -1,7 +1,7 @@
-//! The listener: opens the port, lets clients in, and closes it.
+//! The listener of the Redis port: opens it, accepts or refuses clients, and closes it.
 //!
-//! Owns what all connections share, and their tasks. Does not talk to a client but to turn it away. Invariant: when
-//! `shutdown` has returned, no task and no socket of the port is left.
+//! Holds the connections' tasks and shared state. Invariant: after `shutdown` has returned, none of
+//! the port's tasks or sockets is left.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,7 +1,8 @@
-//! The slots of this node if `resp.cluster` is set, and the replies that cover those slots alone.
+//! This node's slots if `resp.cluster` is set, and the replies of KEYS, SCAN and DBSIZE that cover
+//! only those slots.
 //!
-//! Owns how slots are spread, and what KEYS, SCAN and DBSIZE leave out. Moves no data: every node has all keys. Invariant: a
-//! client that asks every node of CLUSTER SLOTS and adds up the replies finds each key once.
+//! Every node still has all keys. Invariant: a client that asks every node of CLUSTER SLOTS and
+//! combines the replies finds each key once.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! The commands for which this node took long: what SLOWLOG tells.
+//! SLOWLOG: the commands that took long on this node.
 //!
-//! Owns the entries and their limits. Measures nothing itself: `drive.rs` tells how long the node took, which has the agreement with
-//! other nodes in it. Invariant: there are never more entries than `slowlog-max-len`, and each holds little of what it is about.
+//! `drive.rs` measures the time, which includes consensus. Invariant: there are at most
+//! `slowlog-max-len` entries, and each holds only a short excerpt of its command.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};

@@ -1,6 +1,6 @@
-//! The counters of the port, for INFO.
+//! The counters of the Redis port, for INFO.
 //!
-//! Owns their meaning. Invariant: they only grow, until CONFIG RESETSTAT sets them to zero.
+//! Invariant: they only grow, until CONFIG RESETSTAT sets them to zero.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

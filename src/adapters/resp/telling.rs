@@ -1,7 +1,6 @@
-//! What is told of the commands of a connection: to MONITOR before they run, and to SLOWLOG when they took long.
+//! Reports a connection's commands to MONITOR before they run, and to SLOWLOG if they took long.
 //!
-//! Owns which commands are told. Keeps nothing: `monitor.rs` and `slow_log.rs` do. Invariant: what administrators do is not shown, as
-//! in Redis.
+//! Invariant: administrative commands are not shown, as in Redis.
 
 use std::time::Duration;
 

@@ -1,7 +1,7 @@
-//! What a client queues between MULTI and EXEC.
+//! The commands that a client queues between MULTI and EXEC, and their limits.
 //!
-//! Owns the queue, its limits, and how it splits into one indivisible request for the node and what the port does by
-//! itself. Invariant: all commands on the keyspace of one EXEC are one [`Request::Transaction`].
+//! Splits them into one atomic request for the node, and the port's own commands. Invariant: all
+//! keyspace commands of one EXEC are one [`Request::Transaction`].
 
 use bytes::Bytes;
 

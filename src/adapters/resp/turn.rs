@@ -1,7 +1,7 @@
-//! How much one connection does before all others get their turn.
+//! A connection's time slice: how much work it does before it yields to other tasks.
 //!
-//! Owns the measure of work. Does no work itself. Invariant: every loop of the port whose length a client decides counts its work
-//! here, so that no client delays others, or the node's heartbeats, by more than a few turns.
+//! Invariant: every loop whose length a client controls counts its work here, so no client delays
+//! others, or the node's heartbeats, by more than a few slices.
 
 /// How much work a turn has. A unit is about what a small command costs, so that a turn takes a fraction of a millisecond.
 const TURN: usize = 256;

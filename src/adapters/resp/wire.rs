@@ -1,7 +1,7 @@
-//! The socket of one connection, with what has arrived and is not yet a request.
+//! One connection's socket and read buffer.
 //!
-//! Owns reading, writing, and when a client is too slow. Understands nothing of what passes. Invariant: it reads only when
-//! asked to, so that a client which does not take its replies is not read from.
+//! Reads, writes, and detects a client that is too slow. Invariant: it reads only on request, so a
+//! client that does not read its replies is not read from.
 
 use std::io::{self, ErrorKind};
 use std::time::Duration;

@@ -1,6 +1,6 @@
-//! Real nodes with one URL, on machines that are folders of their own.
+//! Real nodes with one URL, where each machine is a separate folder.
 //!
-//! Owns what a machine keeps for its fleet: the port of the seed, journals, the saved state. Invariant: every wait has a deadline.
+//! Covers what a machine keeps for its fleet: the seed's port, journals and the saved state.
 
 use std::net::UdpSocket;
 

@@ -1,6 +1,6 @@
 //! Both processes of a machine end around a takeover, in each order.
 //!
-//! Owns processes that can be stopped and killed: each is a node in a runtime of its own. Invariant: every wait has a deadline.
+//! Each process is a node in its own runtime, so it can be stopped and killed.
 
 use std::sync::mpsc::{SyncSender, sync_channel};
 

@@ -1,6 +1,6 @@
-//! Real nodes in one process, which meet in folders of their own.
+//! Real nodes in one process, which meet in temporary folders.
 //!
-//! Owns the promises of the room. Invariant: every wait has a deadline.
+//! Every wait has a deadline.
 
 mod fleet;
 mod kills;

@@ -1,6 +1,6 @@
-//! Files that cannot be read: by this release, and by release 0.2.0.
+//! Files that this release or release 0.2.0 cannot read.
 //!
-//! Owns journals that are written by hand. Invariant: a start that fails is checked to have changed no state and no journal.
+//! The tests write the journals themselves. A failed start must change no state and no journal.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,4 @@
-//! The port over real TCP, with a made-up node behind it.
+//! Tests of the HTTP port over real TCP, with a mock node.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;

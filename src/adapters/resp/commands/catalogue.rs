@@ -1,7 +1,6 @@
-//! COMMAND: what commands there are.
+//! COMMAND: describes the command table, and finds the keys of a request.
 //!
-//! Owns how a row of the table is told, and which words of a request are keys. Does not own the table. Invariant: a command
-//! that is told of is one that runs. Source: <https://redis.io/commands/command>, Redis 7.2.
+//! Invariant: every listed command can run. Source: <https://redis.io/commands/command>, Redis 7.2.
 
 use bytes::Bytes;
 

@@ -1,7 +1,7 @@
-//! CLIENT about the connection itself: names, replies, tracking.
+//! The CLIENT subcommands about the connection itself: names, replies, tracking.
 //!
-//! Owns their replies. What concerns other connections stands in `client_others.rs`. Invariant: what this server does not
-//! have (tracking, maintenance notifications) is refused, never confirmed.
+//! The others are in `client_others.rs`. Invariant: unsupported features (tracking, maintenance
+//! notifications) are refused, never confirmed.
 
 use bytes::Bytes;
 

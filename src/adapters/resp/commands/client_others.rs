@@ -1,7 +1,7 @@
-//! CLIENT about other connections: LIST, INFO, KILL, UNBLOCK, PAUSE.
+//! The CLIENT subcommands about other connections: LIST, INFO, KILL, UNBLOCK, PAUSE.
 //!
-//! Owns their filters and replies. Does not end a connection itself: it asks the connection's task to. Invariant: a client
-//! that kills itself still gets the reply.
+//! KILL asks the connection's task to end. Invariant: a client that kills itself still gets the
+//! reply.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! CLUSTER, ASKING, READONLY, READWRITE: all nodes as one Redis Cluster, if `resp.cluster` says so.
+//! CLUSTER, ASKING, READONLY, READWRITE: presents all nodes as one Redis Cluster if `resp.cluster`
+//! is set.
 //!
-//! Owns the replies; `slots.rs` spreads the slots. Moves no data: every node has all keys and takes any command, so that no
-//! client is ever sent to another node (MOVED, ASK). Invariant: the slots are spread evenly and in order over the nodes that serve,
-//! alike on every node. Source: Redis 7.0.15, recorded.
+//! No data moves. Every node has all keys and accepts any command, so no client is redirected
+//! (MOVED, ASK). Invariant: the slots are spread evenly and in order over the serving nodes, in the
+//! same way on every node. Source: Redis 7.0.15, recorded.
 
 use std::collections::BTreeSet;
 

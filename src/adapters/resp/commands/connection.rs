@@ -1,7 +1,7 @@
-//! PING, HELLO, AUTH, SELECT and what else concerns the connection itself.
+//! PING, HELLO, AUTH, SELECT and other commands about the connection itself.
 //!
-//! Owns their replies. CLIENT stands in `client.rs`. Invariant: a HELLO or AUTH that fails changes nothing but a name that
-//! was set before the failure, as in Redis.
+//! Invariant: as in Redis, a failed HELLO or AUTH changes nothing, except for a name that was set
+//! before the failure.
 
 use bytes::Bytes;
 

@@ -1,9 +1,8 @@
-//! INFO: what the server says of itself.
+//! INFO: the sections and fields that clients and tools read.
 //!
-//! Owns the sections and fields that clients and tools read. Does not gather figures. Invariants: it answers at once, also
-//! without a leader, because clients ask it before anything else; a zero is a count of what does not happen here, and what
-//! nobody has measured is left out.
-//! Source: <https://redis.io/commands/info>, Redis 7.2.
+//! Invariants: it answers at once, even without a leader, because clients ask it first; a zero
+//! counts something that never happens here, and unmeasured fields are left out. Source:
+//! <https://redis.io/commands/info>, Redis 7.2.
 
 use std::fmt::Display;
 

@@ -1,8 +1,8 @@
-//! The commands that the port answers by itself, by name.
+//! The commands that the Redis port answers itself.
 //!
-//! Owns the table from a name to its rights and what runs; its arity and what it is for stand in `command/port.rs`.
-//! Does not decide whether it may run now: `admit.rs` does. Invariant: every port command of `command::table` has one row
-//! here, and every row is a command there or a subcommand of one.
+//! Maps each name to its permissions and its handler. `command/port.rs` has the arity and flags,
+//! and `admit.rs` decides whether a command may run. Invariant: each command of `command/port.rs`
+//! has one row here, and each row here is a command or subcommand there.
 
 mod catalogue;
 mod client;

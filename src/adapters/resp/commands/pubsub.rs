@@ -1,7 +1,7 @@
-//! SUBSCRIBE, PUBLISH, PUBSUB, QUORATE.REQUEST and their kin.
+//! SUBSCRIBE, PUBLISH, PUBSUB, QUORATE.REQUEST and related commands.
 //!
-//! Owns their replies and counts, over the whole cluster. Does not deliver: `drive.rs` writes messages between replies.
-//! Invariant: a message that came before an unsubscription stands before its confirmation.
+//! Their counts cover the whole cluster. `drive.rs` writes the messages between replies. Invariant:
+//! a message that arrived before an unsubscribe is written before its confirmation.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;

@@ -1,7 +1,7 @@
-//! SENTINEL: which node clients are to use, as Redis Sentinel tells it, on the port of the data.
+//! SENTINEL: tells clients which node to use, as Redis Sentinel does, but on the data port.
 //!
-//! Owns the replies. Does not choose the node: `discovery.rs` does. Invariant: the master that is named takes writes and says so
-//! itself (ROLE, INFO). Source: Redis 7.0.15, recorded.
+//! `discovery.rs` chooses the node. Invariant: the named master accepts writes, and reports itself
+//! as master (ROLE, INFO). Source: Redis 7.0.15, recorded.
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;

@@ -1,7 +1,7 @@
-//! TIME, ROLE, WAIT, LASTSAVE, SCRIPT KILL, MONITOR, SLOWLOG, and the small containers that clients ask once: MODULE, ACL, LATENCY.
+//! TIME, ROLE, WAIT, LASTSAVE, SCRIPT KILL, MONITOR, SLOWLOG, MODULE, ACL and LATENCY.
 //!
-//! Owns their replies, which are those of a standalone server without modules, users or replicas. Invariant: none of them
-//! needs a majority.
+//! The replies are those of a standalone server without modules, users or replicas. Invariant: none
+//! of them needs a majority.
 
 use std::sync::Arc;
 

@@ -1,8 +1,8 @@
-//! CONFIG: the parameters of Redis that clients ask for, or set in passing.
+//! CONFIG: the Redis parameters that clients commonly read or set.
 //!
-//! Owns their names, what they read as, and what may be set. What SET changes holds on this node until it stops; only `maxmemory`
-//! holds for the cluster. Invariant: SET confirms only what holds then, or what makes no difference here, so that a client never believes
-//! something that is not so.
+//! A change holds on this node until it stops; only `maxmemory` holds for the cluster. Invariant:
+//! SET confirms only a value that takes effect or makes no difference here, so a client is never
+//! misled.
 
 use std::collections::BTreeMap;
 

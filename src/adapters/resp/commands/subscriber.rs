@@ -1,6 +1,6 @@
-//! QUORATE.SUBSCRIBER: how this connection listens, beyond what Redis knows.
+//! QUORATE.SUBSCRIBER: subscriber options that Redis does not have.
 //!
-//! Owns its words and replies. What the choices mean stands in `pubsub`. Invariant: a request that is refused changes nothing.
+//! `pubsub` defines their meaning. Invariant: a refused request changes nothing.
 
 use bytes::Bytes;
 

@@ -1,8 +1,8 @@
 //! MULTI, EXEC, DISCARD, WATCH, UNWATCH.
 //!
-//! Owns what they answer. Queueing stands in `admit.rs`, the split of a queue in `transaction.rs`. Invariant: all commands
-//! on the keyspace of one EXEC take effect in one step, before the port's own commands among them run, and every reply
-//! stands in the place of its command.
+//! `admit.rs` queues the commands, and `resp/transaction.rs` splits the queue. Invariants: all
+//! keyspace commands of one EXEC take effect in one step, before the port's own commands run; each
+//! reply has its command's position.
 
 use bytes::Bytes;
 

@@ -1,7 +1,7 @@
-//! QUORATE.BIND and the patterns: what each operation is bound to, and that the end of a connection is noted.
+//! QUORATE.BIND and the patterns: each operation's owner, and that the end of a connection is
+//! noticed.
 //!
-//! Owns the port's part; what being bound means is tested with the keyspace. Invariant: each test ends every connection it
-//! opened.
+//! The keyspace's tests cover what binding does.
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! Clients that wait for an element of a list, or for the reply to a request.
 //!
-//! Owns how a wait ends: served, time up, woken, or the client gone.
+//! A wait ends when it is served, times out or is unblocked, or when the client leaves.
 
 use super::*;
 

@@ -1,6 +1,6 @@
-//! CLIENT, COMMAND, CONFIG and the other commands that the port answers by itself.
+//! CLIENT, COMMAND, CONFIG and the other commands that the port answers itself.
 //!
-//! Owns their replies and errors. Source: Redis 7.0.15; where it differs, 7.2.
+//! Source: Redis 7.0.15, or 7.2 where they differ.
 
 use super::*;
 

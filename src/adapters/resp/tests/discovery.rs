@@ -1,7 +1,7 @@
-//! SENTINEL, CLUSTER and what goes with them: the replies of a real Redis, and which node is named.
+//! SENTINEL, CLUSTER and related commands: their replies, and which node they name.
 //!
-//! Owns the fleet that the node of these tests knows. Source of the shapes: Redis 7.0.15, one Sentinel with one master and one
-//! replica, and a cluster of three, recorded.
+//! Source of the shapes: recorded from Redis 7.0.15, with one Sentinel, one master and one replica,
+//! and with a cluster of three.
 
 use std::net::IpAddr;
 

@@ -1,6 +1,6 @@
-//! What clients send when they connect, byte by byte as they were recorded, and who is let in.
+//! The first bytes that clients send, and which clients are admitted.
 //!
-//! Owns the greetings of clients in use. Source: recorded from the clients named in the tests.
+//! Source: recorded from the clients named in the tests.
 
 use super::super::{Config, Password, Server};
 use super::*;

@@ -1,6 +1,4 @@
-//! What is too much, too slow or no protocol at all.
-//!
-//! Owns what ends a connection, and what only holds it back.
+//! Input that is too large, too slow or invalid: what ends a connection, and what only slows it.
 
 use bytesize::ByteSize;
 

@@ -1,6 +1,7 @@
-//! The port from outside: real sockets, against a node that is one keyspace and one pub/sub in memory.
+//! Tests of the Redis port over real sockets. The mock node is one keyspace and one pub/sub in
+//! memory.
 //!
-//! Owns the client and the node of these tests. Invariant: nothing waits by the clock; every wait has a deadline.
+//! No test sleeps, and every wait has a deadline.
 
 mod binding;
 mod blocking;

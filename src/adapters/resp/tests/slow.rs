@@ -1,6 +1,6 @@
-//! Subscribers that do not keep up: what waits for them, what they lose, and how they hear of it.
+//! Slow subscribers: what is queued for them, what they lose, and how they are told.
 //!
-//! Owns clients that read late. Messages are so many that no socket takes them all.
+//! The tests publish more than a socket can buffer.
 
 use bytesize::ByteSize;
 

@@ -1,6 +1,7 @@
-//! Subscriptions, their confirmations, pushes and where they stand between replies.
+//! Subscriptions, confirmations, and the position of pushes between replies, in both protocol
+//! versions.
 //!
-//! Owns both protocol versions. Source of replies: Redis 7.0.15, and 7.2 for a connection's own pushes.
+//! Source of replies: Redis 7.0.15, and 7.2 for a connection's own pushes.
 
 use super::*;
 

@@ -1,6 +1,6 @@
 //! MULTI, EXEC and WATCH, and the order of a pipeline.
 //!
-//! Owns what must be one batch and one step. Source of texts: Redis 7.0.15.
+//! Source of texts: Redis 7.0.15.
 
 use super::*;
 

@@ -1,7 +1,7 @@
-//! One client with much to do, and others who want their turn.
+//! Checks that a client with much work does not starve the others.
 //!
-//! Owns requests that would keep a thread for long if the port did them in one go. A test has one thread for the port, its client and
-//! a task that counts how often it runs: it runs once for each pause that the others make.
+//! The port, the client and a counting task share one thread. The counting task runs once each time
+//! that the others yield.
 
 use super::*;
 

@@ -1,6 +1,6 @@
-//! MONITOR, SLOWLOG, CLIENT PAUSE, and what CONFIG SET takes.
+//! MONITOR, SLOWLOG, CLIENT PAUSE, and the values that CONFIG SET accepts.
 //!
-//! Owns what one client sees or holds up of others. Source of replies and errors: Redis 7.2.
+//! Source of replies and errors: Redis 7.2.
 
 use super::*;
 
