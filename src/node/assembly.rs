@@ -151,7 +151,7 @@ impl Node {
             is_notifying: Mutex::new(false),
             patterns: Patterns::new(&config.bind),
             tunnels: crate::tunnel::Tunnels::new(transport.clone()),
-            held: super::held::Held::default(),
+            held: super::local_claims::LocalClaims::default(),
             ports: super::ports::Addresses::default(),
             config,
             transport,

@@ -54,8 +54,6 @@ use self::bind::Patterns;
 pub use self::bound::Bound;
 pub use self::claims::{Claim, ClaimError, ClaimOwner, Vacant};
 pub use self::config::Config;
-#[doc(hidden)]
-pub use self::doors::Door;
 pub use self::error::{Error, StartError};
 pub use self::events::{Event, Events};
 use self::fleet::Fleet;
@@ -63,6 +61,8 @@ pub(crate) use self::fleet::Machine;
 use self::lifecycle::Phase;
 use self::meter::Meter;
 use self::overview::History;
+#[doc(hidden)]
+pub use self::redis_endpoints::{RedisEndpoint, RedisEndpoint as Door};
 #[doc(hidden)]
 pub use self::requests::{Consistency, Interrupt};
 pub use self::status::Status;

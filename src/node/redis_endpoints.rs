@@ -34,9 +34,9 @@ pub struct RedisEndpoint {
 }
 
 impl Node {
-    /// Tells the other nodes where clients reach this node's Redis door, or that it has none.
+    /// Tells the other nodes where clients reach this node's Redis port, or that it has none.
     #[doc(hidden)]
-    pub async fn tell_door(&self, address: Option<SocketAddr>) {
+    pub async fn advertise_redis_endpoint(&self, address: Option<SocketAddr>) {
         let text = address.map(|address| address.to_string()).unwrap_or_default();
         if let Err(error) = self.0.membership.set_fact(FACT, &text).await {
             tracing::warn!(%error, "cannot announce this node's Redis port to the other nodes");
@@ -47,7 +47,7 @@ impl Node {
     /// the majority of the voters is gone, because no node that this one knows can serve then. Never waits.
     #[must_use]
     #[doc(hidden)]
-    pub fn doors(&self) -> Vec<Door> {
+    pub fn redis_endpoints(&self) -> Vec<RedisEndpoint> {
         if self.without_majority().is_some() {
             return Vec::new();
         }
@@ -65,7 +65,7 @@ impl Node {
     /// # Cancel safety
     /// Safe.
     #[doc(hidden)]
-    pub async fn all_doors(&self) -> Vec<Door> {
+    pub async fn all_redis_endpoints(&self) -> Vec<RedisEndpoint> {
         let told = self.until(|node| node.knows_all().then_some(()));
         let _late = timeout(TOLD_MAX, told).await;
         self.redis_endpoints()
@@ -83,8 +83,8 @@ impl Node {
     /// # Cancel safety
     /// Safe.
     #[doc(hidden)]
-    pub async fn doors_other_than(&self, known: &[Door]) -> Vec<Door> {
-        self.until(|node| Some(node.doors()).filter(|doors| doors != known)).await
+    pub async fn redis_endpoints_other_than(&self, known: &[RedisEndpoint]) -> Vec<RedisEndpoint> {
+        self.until(|node| Some(node.redis_endpoints()).filter(|endpoints| endpoints != known)).await
     }
 
     /// Looks until there is something, each time that what ports depend on has changed.
@@ -116,6 +116,7 @@ impl Node {
 }
 
 /// The earlier names of these methods.
+#[doc(hidden)]
 impl Node {
     /// See [`Node::advertise_redis_endpoint`].
     pub async fn tell_door(&self, address: Option<SocketAddr>) {

@@ -292,7 +292,7 @@ async fn serve(
     drop(listener);
     drop(discovery);
     if is_announced {
-        shared.backend.tell_door(None).await;
+        shared.backend.advertise_redis_endpoint(None).await;
     }
     shared.registry.all().iter().for_each(|card| card.kill());
     let all_ended = async { while connections.join_next().await.is_some() {} };

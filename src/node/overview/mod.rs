@@ -77,7 +77,7 @@ impl Node {
     /// # Cancel safety
     /// Safe.
     #[doc(hidden)]
-    pub async fn reports(&self) -> Vec<Told> {
+    pub async fn reports(&self) -> Vec<NodeAnswer> {
         let told = |(id, micros, answer): (NodeId, u64, Result<Box<RawValue>, String>)| {
             let (report, error) = match answer {
                 Ok(report) => (Some(report), None),
