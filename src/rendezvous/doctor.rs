@@ -1,6 +1,7 @@
-//! Checks a URL from this machine: DNS, UDP both ways, the size of packets, the secret, versions and round trips.
+//! Checks a URL from this machine: DNS, UDP both ways, the size of packets, the secret, versions
+//! and round trips.
 //!
-//! Owns the checks and their words. Invariant: it joins nothing and changes nothing. It only dials the seeds, and is dialled back.
+//! Invariant: it joins nothing and changes nothing. It only dials the seeds, and is dialled back.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, UdpSocket};

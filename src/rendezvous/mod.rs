@@ -1,9 +1,10 @@
-//! Processes of one user on one machine find each other without any configuration, and form one cluster. With a URL they join those of
-//! other machines; see `fleet.rs`.
+//! Lets one user's processes on one machine find each other and form one cluster, without
+//! configuration. With a URL they also join other machines; see `fleet.rs`.
 //!
-//! Owns the question who forms and who joins, and the folder through which processes meet. Does not own the node, nor the locks
-//! that tell who lives; `node` and `host` do. Invariant: a cluster is formed only by a process that has the folder's turn
-//! alone and sees that no living process is in one; who joins shares the turn until it is in, or has given up.
+//! The processes meet through a folder. `node` provides the node, and `host` the locks that show
+//! which processes are alive. Invariants: a process bootstraps only while it holds the folder's
+//! lock exclusively and sees no living member; a joining process holds the lock shared until it has
+//! joined or given up.
 //!
 //! ```text
 //! <folder of the user>/<name of the cluster>/

@@ -1,7 +1,8 @@
-//! The HTTP port: a page that shows the cluster, health, status, and figures for Prometheus.
+//! The HTTP port: the cluster's page, health, status and Prometheus metrics.
 //!
-//! Owns the paths and `axum`. Changes nothing in the node, but for what `recover` and `follow` say. Invariant: bounded in connections, in time and in
-//! request size; what changes the node or gives its data out is asked from this machine alone.
+//! Owns the routes and `axum`. Only `recover` and `follow` change the node. Invariants:
+//! connections, time and request size are bounded; only this machine may change the node or export
+//! its data.
 
 mod backup;
 mod caller;

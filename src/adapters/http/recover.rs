@@ -1,7 +1,7 @@
-//! `POST /recover`: an operator has the cluster formed anew from this node.
+//! `POST /recover`: lets an operator form the cluster anew from this node.
 //!
-//! Owns who may ask: only this machine, and only with a header that no web page can send by itself. Does not
-//! decide whether there is anything to recover. Invariant: the answer says what may be lost.
+//! Only this machine may call it, and only with a header that no web page can send by itself.
+//! Invariant: the answer says what may be lost.
 
 use std::future::Future;
 use std::pin::Pin;
