@@ -20,8 +20,8 @@ use tokio::task::AbortHandle;
 use tokio::time::Instant;
 
 use crate::call::{Call, Class, Limits, Manner};
+use crate::call_queue::{self, Job, Stage};
 use crate::claims::Claims;
-use crate::lane::{self, Job, Stage};
 use crate::listen::{self, Asked, Ear};
 use crate::listing::Listing;
 use crate::options::{self, Context, Way};
@@ -150,12 +150,12 @@ impl NativeNode {
     /// When there are no threads for it.
     #[napi]
     pub fn lane(&self, number: u32, as_buffers: bool) -> Result<NativeLane> {
-        let (outbox, inbox) = mpsc::channel(lane::WAITING_MAX);
+        let (outbox, inbox) = mpsc::channel(call_queue::WAITING_MAX);
         let (port, stage) = (Arc::clone(&self.port), self.stage.clone());
         let ear = Ear { lane: number, as_buffers, port: Arc::clone(&port) };
         let writing = watch::Sender::new(false);
-        started(runtime())?.spawn(lane::run(ear, stage, inbox, writing.subscribe()));
-        let free_bytes = Arc::new(Semaphore::new(lane::WAITING_BYTES_MAX));
+        started(runtime())?.spawn(call_queue::run(ear, stage, inbox, writing.subscribe()));
+        let free_bytes = Arc::new(Semaphore::new(call_queue::WAITING_BYTES_MAX));
         Ok(NativeLane {
             outbox,
             free_bytes,
@@ -481,10 +481,10 @@ impl NativeLane {
 
     /// Takes a place in the queue for a call of `size` bytes, and gives what puts the call there.
     fn reserve(&self, number: u32, size: usize) -> Result<impl FnOnce(Call)> {
-        let size = u32::try_from(size.min(lane::WAITING_BYTES_MAX)).unwrap_or(u32::MAX);
+        let size = u32::try_from(size.min(call_queue::WAITING_BYTES_MAX)).unwrap_or(u32::MAX);
         let share = Arc::clone(&self.free_bytes).try_acquire_many_owned(size);
         let (Ok(share), Ok(place)) = (share, self.outbox.try_reserve()) else {
-            let (calls, mebibytes) = (lane::WAITING_MAX, lane::WAITING_BYTES_MAX >> 20);
+            let (calls, mebibytes) = (call_queue::WAITING_MAX, call_queue::WAITING_BYTES_MAX >> 20);
             let text = format!(
                 "{calls} calls or {mebibytes} MiB wait already, or this node has stopped; it had no effect; await earlier calls first"
             );

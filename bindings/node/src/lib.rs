@@ -5,10 +5,10 @@
 //! its event loop alive.
 
 mod call;
+mod call_queue;
 mod claims;
 pub mod classes;
 pub mod command_line;
-mod lane;
 mod listen;
 mod listing;
 mod log;
