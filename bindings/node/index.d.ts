@@ -237,7 +237,7 @@ export declare class Node implements Commands {
   /** The page for the game's own server, and options for Redis clients. */
   readonly ports: Ports;
   ready(): Promise<void>;
-  /** What `/status` of a node says: ids, members, voters, leader, lanes. */
+  /** What `/status` of a node says: ids, members, voters, leader, peer streams. */
   status(): Promise<Status>;
   /** Ends what is under way, hands over and leaves. Takes up to three seconds. */
   leave(): Promise<void>;

@@ -1,6 +1,6 @@
 //! What JavaScript asks of a node, and how each of it is done.
 //!
-//! Owns the calls as data. Does not order them; a lane does. Invariant: a call ends exactly once, with a value or with a failure
+//! Owns the calls as data. Does not order them; a call queue does. Invariant: a call ends exactly once, with a value or with a failure
 //! whose code says what is known of its effect.
 
 use std::time::Duration;
@@ -98,7 +98,7 @@ impl Limits {
         Self { key: settings.count(Setting::KeyMax), value: settings.count(Setting::ValueMax) }
     }
 
-    /// Makes a command of words, its name first, as the Redis door does.
+    /// Makes a command of words, its name first, as the Redis port does.
     pub(crate) fn parse(self, words: &[Bytes]) -> Parsed {
         self.check(words)?;
         Command::parse(words)

@@ -1,6 +1,6 @@
 //! The calls of one JavaScript object, in the order in which they were made, awaited or not.
 //!
-//! Owns that order, and the wait for a node that starts. Does not know what calls do. Invariants: a read sees every write of the lane before it and none behind it; writes take effect in their
+//! Owns that order, and the wait for a node that starts. Does not know what calls do. Invariants: a read sees every write of the call queue before it and none behind it; writes take effect in their
 //! order; calls of the driver begin in their order, and the driver keeps it; a message leaves behind the writes before it, unless these take longer than
 //! [`MESSAGE_WAIT`]. What waits goes together, so that it is one entry of the log.
 
@@ -23,7 +23,7 @@ use crate::listen::{self, Ear};
 use crate::port::{Item, Port};
 use crate::value::{Failure, Value};
 
-/// The most calls of a lane that wait to be begun.
+/// The most calls of a call queue that wait to be begun.
 pub(crate) const WAITING_MAX: usize = 65_536;
 /// The most bytes that they have together, unless one alone is larger.
 pub(crate) const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
@@ -42,7 +42,7 @@ const TURN_WAIT: Duration = Duration::from_millis(1);
 /// How long a call waits for its node to be ready.
 const READY_WAIT: Duration = Duration::from_secs(30);
 
-/// Where a node is in its life, as its lanes see it.
+/// Where a node is in its life, as its call queues see it.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
     /// It is not there yet.
@@ -70,7 +70,7 @@ struct Ended {
     values: Vec<Value>,
 }
 
-struct Lane {
+struct CallQueue {
     node: Node,
     presence: ClusterPresence,
     driver: ClusterDriver,
@@ -85,7 +85,7 @@ struct Lane {
     running: Running,
 }
 
-/// Runs a lane until nobody can call it any more and all that was asked has ended. `writing` is true from a write to the end of
+/// Runs a call queue until nobody can call it any more and all that was asked has ended. `writing` is true from a write to the end of
 /// its turn of JavaScript.
 pub(crate) async fn run(
     ear: Ear,
@@ -111,7 +111,7 @@ pub(crate) async fn run(
     let (reads, writes, messages) = (0, 0, 0);
     let under_way = FuturesUnordered::new();
     let running = Running::default();
-    let mut lane = Lane {
+    let mut queue = CallQueue {
         node,
         presence,
         driver,
@@ -126,28 +126,28 @@ pub(crate) async fn run(
     };
     let mut is_open = true;
     loop {
-        lane.running.look();
-        let patience = lane.begin();
-        if !is_open && lane.held.is_empty() && lane.under_way.is_empty() {
+        queue.running.look();
+        let patience = queue.begin();
+        if !is_open && queue.held.is_empty() && queue.under_way.is_empty() {
             break;
         }
-        let has_room = is_open && lane.held.len() < UNDER_WAY_MAX;
+        let has_space = is_open && queue.held.len() < UNDER_WAY_MAX;
         tokio::select! {
-            Some(ended) = lane.under_way.next(), if !lane.under_way.is_empty() => lane.end(ended),
-            job = inbox.recv(), if has_room => match job {
+            Some(ended) = queue.under_way.next(), if !queue.under_way.is_empty() => queue.end(ended),
+            job = inbox.recv(), if has_space => match job {
                 Some(job) => {
-                    lane.held.push_back(job);
-                    lane.port.liveness.admit().await;
+                    queue.held.push_back(job);
+                    queue.port.liveness.admit().await;
                     end_of_turn(&mut writing).await;
                     // All that has come meanwhile, so that it can go together.
-                    while lane.held.len() < UNDER_WAY_MAX && let Ok(job) = inbox.try_recv() {
-                        lane.held.push_back(job);
+                    while queue.held.len() < UNDER_WAY_MAX && let Ok(job) = inbox.try_recv() {
+                        queue.held.push_back(job);
                     }
                 }
                 None => is_open = false,
             },
             () = until(patience) => {}
-            () = sleep(Running::LOOK), if !lane.held.is_empty() => {}
+            () = sleep(Running::LOOK), if !queue.held.is_empty() => {}
         }
     }
     listening.abort();
@@ -222,7 +222,7 @@ async fn refuse(
     }
 }
 
-impl Lane {
+impl CallQueue {
     /// Begins what may be begun. Gives when a message waits no longer for the writes before it.
     fn begin(&mut self) -> Option<Instant> {
         while let Some(next) = self.held.front() {

@@ -119,7 +119,7 @@ impl NativeNode {
             while let Some(name) = vacant.next().await {
                 let value = Value::Array(vec![Value::Text(name)]);
                 port.put([Item { kind: Kind::Request, to: number, value }]);
-                port.room().await;
+                port.space().await;
             }
         })?;
         self.with_node(call, async move |node| {

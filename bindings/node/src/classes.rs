@@ -1,4 +1,4 @@
-//! The classes that JavaScript holds: a node, and the lanes of its calls.
+//! The classes that JavaScript holds: a node, and the call queues of its calls.
 //!
 //! Owns their methods, which return at once: what they come to is told through the port under the number that the caller gives.
 //! Invariant: nothing here waits, on whichever thread JavaScript runs.
@@ -24,7 +24,7 @@ use crate::call_queue::{self, Job, Stage};
 use crate::claims::Claims;
 use crate::listen::{self, Asked, Ear};
 use crate::listing::Listing;
-use crate::options::{self, Context, Way};
+use crate::options::{self, Context, Discovery};
 use crate::port::{Item, Kind as ItemKind, Port};
 use crate::runtime::runtime;
 use crate::streams::Streams;
@@ -144,19 +144,19 @@ impl NativeNode {
         value::array(env, self.port.take())
     }
 
-    /// Opens a lane, which is told of messages under `number`, as buffers or as strings.
+    /// Opens a call queue, which is told of messages under `number`, as buffers or as strings.
     ///
     /// # Errors
     /// When there are no threads for it.
-    #[napi]
-    pub fn lane(&self, number: u32, as_buffers: bool) -> Result<NativeLane> {
+    #[napi(js_name = "lane")]
+    pub fn call_queue(&self, number: u32, as_buffers: bool) -> Result<NativeCallQueue> {
         let (outbox, inbox) = mpsc::channel(call_queue::WAITING_MAX);
         let (port, stage) = (Arc::clone(&self.port), self.stage.clone());
-        let ear = Ear { lane: number, as_buffers, port: Arc::clone(&port) };
+        let ear = Ear { call_queue: number, as_buffers, port: Arc::clone(&port) };
         let writing = watch::Sender::new(false);
         started(runtime())?.spawn(call_queue::run(ear, stage, inbox, writing.subscribe()));
         let free_bytes = Arc::new(Semaphore::new(call_queue::WAITING_BYTES_MAX));
-        Ok(NativeLane {
+        Ok(NativeCallQueue {
             outbox,
             free_bytes,
             writing,
@@ -304,17 +304,17 @@ fn leave_with_thread(env: &Env, mut stage: watch::Receiver<Stage>) -> Result<()>
 /// Starts a node and tells when it is ready, or why it never will be.
 async fn start(
     config: quorate::Config,
-    way: Way,
+    way: Discovery,
     ports: Ports,
     project: Option<String>,
     stage: watch::Sender<Stage>,
     port: Arc<Port>,
 ) {
     let node = match way {
-        Way::Configured => {
+        Discovery::Configured => {
             Node::start(config).await.map_err(|error| (error.is_configuration(), error.to_string()))
         }
-        Way::Together(options) => {
+        Discovery::Together(options) => {
             let name = config.cluster.id.clone();
             options
                 .begin(name.as_str(), config)
@@ -353,7 +353,7 @@ async fn start(
     stage.closed().await;
 }
 
-impl NativeLane {
+impl NativeCallQueue {
     fn limits(&self) -> Limits {
         match &*self.stage.borrow() {
             Stage::Ready(node) => Limits::of(&node.settings()),
@@ -364,7 +364,7 @@ impl NativeLane {
 
 /// The calls of one object of JavaScript, in order.
 #[napi]
-pub struct NativeLane {
+pub struct NativeCallQueue {
     outbox: mpsc::Sender<Job>,
     /// How many more bytes may wait.
     free_bytes: Arc<Semaphore>,
@@ -375,16 +375,16 @@ pub struct NativeLane {
     stage: watch::Receiver<Stage>,
 }
 
-impl std::fmt::Debug for NativeLane {
+impl std::fmt::Debug for NativeCallQueue {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("NativeLane").finish_non_exhaustive()
+        f.debug_struct("NativeCallQueue").finish_non_exhaustive()
     }
 }
 
 /// Each method that takes a call throws `TRYAGAIN` when too much waits already.
 #[napi]
 #[expect(clippy::missing_errors_doc, reason = "all have the one error that is named above")]
-impl NativeLane {
+impl NativeCallQueue {
     /// Does a command, its name first. Gives true for the first write of a turn of JavaScript, which waits for `end_turn`.
     #[napi]
     pub fn command(&self, call: u32, words: Vec<Word>, manner: u32) -> Result<bool> {

@@ -1,6 +1,6 @@
-//! Messages: what a lane publishes and subscribes to, and what comes in, on its way to the port.
+//! Messages: what a call queue publishes and subscribes to, and what comes in, on its way to the port.
 //!
-//! Owns the tasks that listen. Invariants: messages of one lane reach JavaScript in the order in which they came, over all its
+//! Owns the tasks that listen. Invariants: messages of one call queue reach JavaScript in the order in which they came, over all its
 //! channels; a JavaScript that is busy makes them wait in the node's bounded queue, where the oldest give way and are counted.
 
 use std::collections::BTreeMap;
@@ -26,7 +26,7 @@ const TAKEN_MAX: u64 = 1024 * 1024;
 
 type Doing = BoxFuture<'static, Value>;
 
-/// Publishes. The message is on its way when this returns: the node of a lane that does anything is ready. What is not counted
+/// Publishes. The message is on its way when this returns: the node of a call queue that does anything is ready. What is not counted
 /// goes the way of a presence, which answers a remote call of Colyseus at once when nobody else can.
 pub(crate) fn publish(
     node: &Node,
@@ -78,33 +78,33 @@ pub(crate) fn failed(error: &Error) -> Value {
     Value::Error(Failure::new(code, error.to_string()))
 }
 
-/// Where the messages to a lane go, and whether as buffers or as strings.
+/// Where the messages to a call queue go, and whether as buffers or as strings.
 pub(crate) struct Ear {
-    pub(crate) lane: u32,
+    pub(crate) call_queue: u32,
     pub(crate) as_buffers: bool,
     pub(crate) port: Arc<Port>,
 }
 
-/// Gives JavaScript what comes to the subscriber of a lane, until the node has stopped.
+/// Gives JavaScript what comes to the subscriber of a call queue, until the node has stopped.
 pub(crate) async fn deliver(ear: Ear, subscriber: Arc<Subscriber>) {
-    let Ear { lane, as_buffers, port } = ear;
+    let Ear { call_queue, as_buffers, port } = ear;
     let mut taken = Vec::new();
     while let Ok(first) = subscriber.receive().await {
         taken.push(first);
         // An end comes out of the next receive.
         let _more = subscriber.try_receive_many(&mut taken, TAKEN_MAX);
-        port.put(taken.drain(..).map(|delivery| item(lane, as_buffers, delivery)));
-        port.room().await;
+        port.put(taken.drain(..).map(|delivery| item(call_queue, as_buffers, delivery)));
+        port.space().await;
     }
 }
 
-fn item(lane: u32, as_buffers: bool, delivery: Delivery) -> Item {
+fn item(call_queue: u32, as_buffers: bool, delivery: Delivery) -> Item {
     match delivery {
         Delivery::Message(message) => {
             let pattern = message.pattern.map_or(Value::Null, Value::Text);
             let payload = Value::bulk(message.payload, as_buffers);
             let value = Value::Array(vec![Value::Text(message.channel), payload, pattern]);
-            Item { kind: ItemKind::Message, to: lane, value }
+            Item { kind: ItemKind::Message, to: call_queue, value }
         }
         Delivery::Lost(lost) => {
             let count = lost.count.map_or(Value::Null, count);
@@ -114,7 +114,7 @@ fn item(lane: u32, as_buffers: bool, delivery: Delivery) -> Item {
                 Cause::Keyspace => "keyspace",
             };
             let value = Value::Array(vec![Value::text(cause), count]);
-            Item { kind: ItemKind::Lost, to: lane, value }
+            Item { kind: ItemKind::Lost, to: call_queue, value }
         }
     }
 }
@@ -139,7 +139,7 @@ pub(crate) async fn tell(node: Node, port: Arc<Port>) {
                 return;
             }
         }
-        port.room().await;
+        port.space().await;
     }
 }
 
@@ -204,6 +204,6 @@ pub(crate) async fn respond(number: u32, responder: Responder, asked: Arc<Asked>
         let asked = Value::Number(i64::from(asked.enter(request)));
         let value = Value::Array(vec![asked, payload]);
         port.put([Item { kind: ItemKind::Request, to: number, value }]);
-        port.room().await;
+        port.space().await;
     }
 }

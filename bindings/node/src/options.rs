@@ -85,7 +85,7 @@ enum Seeds {
 
 /// How a node finds its cluster.
 #[derive(Debug)]
-pub(crate) enum Way {
+pub(crate) enum Discovery {
     /// By what the configuration says: seeds, or none for a cluster of one.
     Configured,
     /// Together with the other processes of this user on this machine, and with a URL those of other machines.
@@ -93,7 +93,10 @@ pub(crate) enum Way {
 }
 
 /// Reads options as JSON.
-pub(crate) fn read(json: &str, context: &mut Context) -> Result<(Config, Way, Ports), Failure> {
+pub(crate) fn read(
+    json: &str,
+    context: &mut Context,
+) -> Result<(Config, Discovery, Ports), Failure> {
     let options: Options = serde_json::from_str(json).map_err(|error| refused(&error))?;
     let text = options.config.as_deref().unwrap_or_default();
     let (mut config, ports) = Ports::read(text).map_err(|error| refused(&error))?;
@@ -135,8 +138,11 @@ pub(crate) fn read(json: &str, context: &mut Context) -> Result<(Config, Way, Po
         }
         meeting = meeting.keep_state(Duration::from_millis(time));
     }
-    let way =
-        if options.alone || is_told { Way::Configured } else { Way::Together(Box::new(meeting)) };
+    let way = if options.alone || is_told {
+        Discovery::Configured
+    } else {
+        Discovery::Together(Box::new(meeting))
+    };
     config.check().map_err(|error| refused(&error))?;
     Ok((config, way, ports))
 }

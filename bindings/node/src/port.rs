@@ -26,9 +26,9 @@ pub(crate) enum Kind {
     Answer = 0,
     /// The failure of a call.
     Failure = 1,
-    /// A message to a lane.
+    /// A message to a call queue.
     Message = 2,
-    /// A lane has lost messages.
+    /// A call queue has lost messages.
     Lost = 3,
     /// Something that an application must know.
     Event = 4,
@@ -38,7 +38,7 @@ pub(crate) enum Kind {
     Stream = 6,
 }
 
-/// One item: what it is, the call, lane or listener it is for, and its content.
+/// One item: what it is, the call, call queue or listener it is for, and its content.
 #[derive(Debug)]
 pub(crate) struct Item {
     pub(crate) kind: Kind,
@@ -55,14 +55,14 @@ impl Item {
 }
 
 #[derive(Default)]
-struct Waiting {
+struct PendingItems {
     items: VecDeque<Item>,
     is_woken: bool,
 }
 
 /// The way to the event loop of one JavaScript thread.
 pub(crate) struct Port {
-    waiting: Mutex<Waiting>,
+    waiting: Mutex<PendingItems>,
     wake: Wake,
     taken: Notify,
     pub(crate) liveness: Liveness,
@@ -94,7 +94,7 @@ impl Port {
         self.wake(self.waiting.lock());
     }
 
-    fn wake(&self, mut waiting: MutexGuard<'_, Waiting>) {
+    fn wake(&self, mut waiting: MutexGuard<'_, PendingItems>) {
         if std::mem::replace(&mut waiting.is_woken, true) {
             return;
         }
@@ -108,8 +108,8 @@ impl Port {
         self.put([Item::answer(call, value)]);
     }
 
-    /// Waits until there is room for what can wait.
-    pub(crate) async fn room(&self) {
+    /// Waits until there is space for what can wait.
+    pub(crate) async fn space(&self) {
         loop {
             let taken = self.taken.notified();
             if self.waiting.lock().items.len() < WAITING_MAX {

@@ -75,7 +75,7 @@ impl NativeNode {
         let begin = self.task(number, async move |mut listener: Listener| {
             while let Some(stream) = listener.accept().await {
                 port.put([Item { kind: Kind::Stream, to: number, value: streams.add(stream) }]);
-                port.room().await;
+                port.space().await;
             }
         })?;
         self.with_node(call, async move |node| {
