@@ -1,7 +1,7 @@
-//! What JavaScript asks of a node, and how each of it is done.
+//! The calls that JavaScript makes on a node, and how each is executed.
 //!
-//! Owns the calls as data. Does not order them; a call queue does. Invariant: a call ends exactly once, with a value or with a failure
-//! whose code says what is known of its effect.
+//! A call queue orders them. Invariant: a call ends exactly once, with a value or with a failure
+//! whose code says whether it may have had an effect.
 
 use std::time::Duration;
 

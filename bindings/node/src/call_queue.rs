@@ -1,8 +1,9 @@
-//! The calls of one JavaScript object, in the order in which they were made, awaited or not.
+//! Runs the calls of one JavaScript object in the order in which they were made, awaited or not.
 //!
-//! Owns that order, and the wait for a node that starts. Does not know what calls do. Invariants: a read sees every write of the call queue before it and none behind it; writes take effect in their
-//! order; calls of the driver begin in their order, and the driver keeps it; a message leaves behind the writes before it, unless these take longer than
-//! [`MESSAGE_WAIT`]. What waits goes together, so that it is one entry of the log.
+//! Also waits for a starting node. Queued writes are batched into one log entry. Invariants: a read
+//! sees every earlier write of the queue and no later one; writes take effect in order; driver
+//! calls begin in order, and the driver keeps that order; a message leaves after earlier writes,
+//! unless they take longer than [`MESSAGE_WAIT`].
 
 use std::collections::VecDeque;
 use std::sync::Arc;

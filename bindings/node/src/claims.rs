@@ -1,7 +1,7 @@
-//! Claims, as JavaScript asks for them.
+//! Claims for JavaScript, identified by numbers.
 //!
-//! Owns the claims that JavaScript holds, by their numbers. `lib/claim.cjs` keeps the calls of one claim in order. Invariant: a claim
-//! stays here until it ends, whether or not JavaScript still refers to it.
+//! `lib/claim.cjs` orders the calls of one claim. Invariant: a claim stays here until it ends, even
+//! if JavaScript no longer refers to it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

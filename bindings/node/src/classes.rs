@@ -1,7 +1,7 @@
-//! The classes that JavaScript holds: a node, and the call queues of its calls.
+//! The native classes that JavaScript holds: a node and its call queues.
 //!
-//! Owns their methods, which return at once: what they come to is told through the port under the number that the caller gives.
-//! Invariant: nothing here waits, on whichever thread JavaScript runs.
+//! Their methods return at once. The result comes through the port, under a number that the caller
+//! chooses. Invariant: nothing here blocks a JavaScript thread.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
-//! The native half of the npm package `quorate`: converts between JavaScript and the crate, and does nothing else.
+//! The native half of the npm package `quorate`. It converts between JavaScript and the crate.
 //!
-//! Owns the shapes that JavaScript sees, and the order of calls that JavaScript does not await. Does not decide anything: what a
-//! call means is the crate's. Invariant: JavaScript is never called but through the one port of a node, and nothing here keeps
-//! its event loop alive.
+//! Defines the shapes that JavaScript sees, and orders calls that JavaScript does not await. The
+//! crate decides what a call means. Invariants: JavaScript is called only through a node's one
+//! port; nothing here keeps the event loop alive.
 
 mod call;
 mod call_queue;

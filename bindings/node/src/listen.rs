@@ -1,7 +1,8 @@
-//! Messages: what a call queue publishes and subscribes to, and what comes in, on its way to the port.
+//! Publishes and subscribes for a call queue, and passes incoming messages to the port.
 //!
-//! Owns the tasks that listen. Invariants: messages of one call queue reach JavaScript in the order in which they came, over all its
-//! channels; a JavaScript that is busy makes them wait in the node's bounded queue, where the oldest give way and are counted.
+//! Invariants: one queue's messages reach JavaScript in arrival order, across all its channels;
+//! while JavaScript is busy, they wait in the node's bounded queue, which drops and counts the
+//! oldest.
 
 use std::collections::BTreeMap;
 use std::pin::pin;

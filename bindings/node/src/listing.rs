@@ -1,7 +1,7 @@
-//! What the driver of a matchmaker asks: rooms as JSON, in and out.
+//! Passes a matchmaker's driver calls to the crate's driver, with rooms as JSON.
 //!
-//! Owns the step from its calls to the crate's driver. Which rooms are wanted, in which order, whose they are, and what is tried
-//! again is decided there. Invariant: what is no row, condition or order is refused with the crate's own words.
+//! The crate filters, sorts, binds and retries. Invariant: an invalid row, condition or order is
+//! refused with the crate's error text.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use quorate::presence::driver::{ClusterDriver, Conditions, Driver as _, Error, Order, Row, Sort};

@@ -1,7 +1,7 @@
-//! What nodes have to say to whoever runs them, on standard error.
+//! Writes the nodes' logs to standard error.
 //!
-//! Owns the level: warnings and errors, unless `QUORATE_LOG` says otherwise. Invariant: a game that logs in its own way is not
-//! disturbed, for nothing is written that is not wrong.
+//! Only warnings and errors, unless `QUORATE_LOG` says otherwise, so a game's own logging is not
+//! disturbed.
 
 use std::io;
 

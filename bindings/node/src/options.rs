@@ -1,7 +1,7 @@
-//! The options of JavaScript as the configuration of a node.
+//! Converts JavaScript's options to a node's configuration.
 //!
-//! Owns their names. What they mean, and what they may be, is the crate's. Invariant: an option that is unknown or wrong is
-//! refused before anything is started, with a text that names it.
+//! The crate defines their meaning and valid values. Invariant: an unknown or wrong option is
+//! refused by name before anything starts.
 
 use std::path::PathBuf;
 use std::time::Duration;

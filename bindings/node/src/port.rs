@@ -1,7 +1,8 @@
-//! The one way from a node to its JavaScript: answers, messages and events, in order, many at a time.
+//! The one channel from a node to JavaScript: answers, messages and events, in order and in
+//! batches.
 //!
-//! Owns what waits for the event loop. Does not know what it means. Invariants: the event loop is woken once for all that waits,
-//! and never kept alive; the sum of what waits is bounded where the source can wait, which messages and events can.
+//! Invariants: the event loop is woken once per batch, and never kept alive; queued messages and
+//! events are bounded, because their sources can wait.
 
 use std::collections::VecDeque;
 

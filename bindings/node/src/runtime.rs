@@ -1,7 +1,6 @@
-//! The threads on which all nodes of this process run.
+//! The Tokio runtime on which all nodes of this process run.
 //!
-//! Owns one Tokio runtime. Does not block the thread of JavaScript. Invariant: it lives as long as the process, so that no
-//! thread of JavaScript ever waits for its end.
+//! Invariant: it lives as long as the process, so no JavaScript thread waits for its shutdown.
 
 use std::io;
 use std::sync::OnceLock;

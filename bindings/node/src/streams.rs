@@ -1,7 +1,7 @@
-//! Byte streams between nodes, as JavaScript uses them.
+//! Byte streams between nodes for JavaScript, identified by numbers.
 //!
-//! Owns the streams that JavaScript holds, by their numbers. Invariant: bytes are read only when JavaScript asks for them, so a slow
-//! reader holds up the writer on the other node.
+//! Invariant: bytes are read only when JavaScript asks, so a slow reader slows the writer on the
+//! other node.
 
 use std::collections::BTreeMap;
 use std::future::poll_fn;

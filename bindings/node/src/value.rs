@@ -1,7 +1,7 @@
-//! What JavaScript is given: replies and messages as its own values.
+//! Converts replies and messages to JavaScript values.
 //!
-//! Owns that conversion. Invariant: bytes become text only where text was asked for; what is not UTF-8 in it is replaced, as
-//! Redis clients for Node.js do.
+//! Invariant: bytes become text only if text was requested. Invalid UTF-8 is replaced, as Redis
+//! clients for Node.js do.
 
 use bytes::Bytes;
 use napi::bindgen_prelude::{Array, BufferSlice, Null, ToNapiValue, Unknown};
