@@ -1,9 +1,9 @@
 //! Who may see the page.
 //!
-//! Owns the rule: who asks from this machine needs nothing, everybody else the password. Does not know what is shown. Invariants:
-//! without a password the page is for this machine alone; a site that a browser of this machine has open cannot read it, even if its
-//! name leads here (DNS rebinding).
-//! Source: RFC 7617 (Basic), <https://www.w3.org/TR/fetch-metadata/>.
+//! Requests from this machine need no password; all others do. Invariants: without a password, only
+//! this machine sees the page; a site in a local browser cannot read it, even if the site's name
+//! resolves to this machine (DNS rebinding). Source: RFC 7617 (Basic),
+//! <https://www.w3.org/TR/fetch-metadata/>.
 
 use std::sync::Arc;
 use std::time::Duration;

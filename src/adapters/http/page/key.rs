@@ -1,6 +1,6 @@
-//! One key: what it is, when it expires, and with whom it goes.
+//! The page's data on one key: its type, its deadline and its owners.
 //!
-//! Owns what the page tells of a key. Shows no value. Invariant: it reads this node's state alone, so that it answers without a leader.
+//! Shows no value. Invariant: it reads only this node's state, so it answers without a leader.
 
 use std::collections::BTreeMap;
 
