@@ -70,6 +70,7 @@ export interface Status {
     term: number;
     applied: number;
     last_log: number;
+    last_log_term: number;
     lag: number;
     log_entries: number;
     log_bytes: number;
