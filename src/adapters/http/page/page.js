@@ -14,8 +14,8 @@ const CALM_AFTER = 20_000;
 /** How many rooms are shown at once; the node decides it. */
 const ROOMS = 25;
 const STATES = { silent: "no answer", left: "left cleanly" };
-/** The kinds of events that only the switch “Raft details” shows. */
-const RAFT_EVENTS = ["leader", "votes"];
+/** The events that only the switch “Raft details” shows: elections, changes of the voters, and a node's contact with the leader. */
+const isRaft = ({ kind, about }) => kind === "leader" || kind === "votes" || /^halted |^trouble .* again$/.test(about);
 
 const at = (id) => document.getElementById(id);
 const figures = new Figures();
@@ -149,7 +149,7 @@ async function askHistory({ nodes, status }) {
 }
 
 function showHistory(view) {
-  const isShown = (event) => !isUnsure(event, view.now) && (at("raft").checked || !RAFT_EVENTS.includes(event.kind));
+  const isShown = (event) => !isUnsure(event, view.now) && (at("raft").checked || !isRaft(event));
   const all = view.events.filter(isShown).map(({ at_ms: when, kind, text }) => [when, kind, named(text, view)]);
   const [items, nothing] = at("history").querySelectorAll("ol, p");
   nothing.hidden = all.length > 0;
