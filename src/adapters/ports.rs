@@ -177,6 +177,7 @@ impl PrivateRedis {
 }
 
 /// One port, by its settings.
+#[expect(clippy::large_enum_variant, reason = "a node has two of them at most")]
 enum Port {
     Http(http::Config),
     Resp(resp::Config),
