@@ -270,7 +270,8 @@ impl Node {
     }
 
     async fn ask_claim(&self, command: ClaimCommand) -> Result<Reply, ClaimError> {
-        let reply = self.command(Command::Claim(command)).await?;
+        // Without the box, a caller's future nests deeper than the compiler's default recursion limit.
+        let reply = Box::pin(self.command(Command::Claim(command))).await?;
         if let Reply::Error(error) = reply { Err(ClaimError::Refused(error)) } else { Ok(reply) }
     }
 
