@@ -33,7 +33,10 @@ function aboutWrites(view, figures) {
   const there = status.voters.length - missing.length;
   if (status.voters.length > 0 && there < needed) {
     const reports = [...figures.processes].filter(([, known]) => known.report && !known.error);
-    const [best] = reports.toSorted(([, a], [, b]) => b.report.raft.applied - a.report.raft.applied);
+    // A node may hold acknowledged entries that it has yet to apply. Release 0.2.0 does not tell the term of its last entry.
+    const hasTerms = reports.every(([, known]) => known.report.raft.last_log_term !== undefined);
+    const [best] = reports.toSorted(([, { report: { raft: a } }], [, { report: { raft: b } }]) =>
+      hasTerms ? b.last_log_term - a.last_log_term || b.last_log - a.last_log : b.applied - a.applied);
     const heir = best ? ` on ${nameOf(view, best[0])}, which has the most recent state` : "";
     return {
       level: "bad",
