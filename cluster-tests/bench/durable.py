@@ -1,4 +1,5 @@
 """64 connections write to the leader of three processes with data on disk. One loop drives both sides."""
+import shutil
 import struct
 import subprocess
 import time
@@ -89,5 +90,10 @@ def run(size, options):
         same("keys", [keys(server.port) for server in servers], [size] * 3)
         return {"writes a second": round(rate), "processor µs, servers": spent / size, "processor µs, client": own / size}
 
-    print(subprocess.check_output([options.etcd, "--version"], text=True).splitlines()[0])
-    compare({"etcd": lambda: etcd(options.etcd), "three nodes": lambda: quorate(3, is_durable=True)}, options.rounds, measure)
+    sides = {"three nodes": lambda: quorate(3, is_durable=True)}
+    if shutil.which(options.etcd):
+        print(subprocess.check_output([options.etcd, "--version"], text=True).splitlines()[0])
+        sides = {"etcd": lambda: etcd(options.etcd)} | sides
+    else:
+        print(f"left out: etcd, because {options.etcd} is not installed")
+    compare(sides, options.rounds, measure)
