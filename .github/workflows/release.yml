@@ -13,7 +13,8 @@ jobs:
     strategy:
       matrix:
         include:
-          - { on: ubuntu-22.04, target: x86_64-unknown-linux-gnu }
+          # This one builds its addon too.
+          - { on: ubuntu-22.04, target: x86_64-unknown-linux-gnu, is_guided: true }
           - { on: ubuntu-22.04-arm, target: aarch64-unknown-linux-gnu }
           - { on: macos-14, target: aarch64-apple-darwin }
           - { on: macos-14, target: x86_64-apple-darwin }
@@ -21,8 +22,26 @@ jobs:
     steps:
       - uses: actions/checkout@v4
       - run: rustup toolchain install stable --profile minimal --target ${{ matrix.target }} && rustup default stable
-      - run: cargo install cargo-dist@0.33.0 --locked
-      - run: dist build --tag ${{ github.ref_name }} --target ${{ matrix.target }} --artifacts local
+      - if: matrix.is_guided
+        uses: actions/setup-node@v4
+        with: { node-version: 22 }
+      - if: matrix.is_guided
+        run: |
+          rustup component add llvm-tools
+          sudo apt-get update && sudo apt-get install --yes redis-server
+          .ci/dist
+          cp target/${{ matrix.target }}/dist/libquorate_node.so quorate.linux-x64-gnu.node
+      - if: matrix.is_guided
+        uses: actions/upload-artifact@v4
+        with: { name: "release-addon-${{ matrix.target }}", path: "*.node", if-no-files-found: error }
+      - if: ${{ !matrix.is_guided }}
+        run: cargo build --profile dist --locked --target ${{ matrix.target }}
+      - name: Pack the program with its settings and its manual
+        run: |
+          name=quorate-${{ matrix.target }}
+          mkdir -p "target/distrib/$name"
+          cp -R target/${{ matrix.target }}/dist/quorate README.md CHANGELOG.md LICENSE-* config deploy docs "target/distrib/$name"
+          tar -czf "target/distrib/$name.tar.gz" -C target/distrib "$name"
       - if: runner.os == 'Linux'
         run: |
           cargo install cargo-deb --version '^3' --locked
@@ -45,7 +64,6 @@ jobs:
     strategy:
       matrix:
         include:
-          - { on: ubuntu-22.04, target: x86_64-unknown-linux-gnu }
           - { on: ubuntu-22.04-arm, target: aarch64-unknown-linux-gnu }
           - { on: macos-14, target: aarch64-apple-darwin }
           - { on: macos-14, target: x86_64-apple-darwin }

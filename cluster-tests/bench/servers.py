@@ -16,6 +16,8 @@ from clients import Refused
 
 QUORATE = os.environ["QUORATE_BIN"]
 REDIS = os.environ.get("QUORATE_REDIS_SERVER", "redis-server")
+# A program that .ci/dist trains writes its counts only when it ends in order.
+IS_TRAINING = "LLVM_PROFILE_FILE" in os.environ
 PORTS = ("--resp", "127.0.0.1:0", "--http", "127.0.0.1:0")
 
 
@@ -54,6 +56,10 @@ class Servers(list):
 
     def __exit__(self, failure, *_):
         for process in self.started:
+            if IS_TRAINING:
+                process.terminate()
+                with suppress(subprocess.TimeoutExpired):
+                    process.wait(30)
             process.kill()
             process.wait()
         if failure:
