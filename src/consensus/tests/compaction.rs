@@ -94,25 +94,40 @@ async fn a_voter_catches_up_though_more_is_written_while_its_snapshot_comes_than
     }
 }
 
-#[tokio::test(start_paused = true)]
-async fn a_voter_that_is_slower_than_the_writes_does_not_make_the_log_grow_without_end() {
+/// The most bytes that a log holds while 25 MiB are written beside a voter that takes a sixth of them. The voter then catches up.
+async fn largest_log_beside_a_slow_voter(state_mib: usize) -> usize {
     let network = MemoryNetwork::new(1);
     let (nodes, slow) = two_and_one_apart(&network, 64).await;
     network.heal();
-    write(&slow, "f", "v").await.unwrap();
+    let value = "x".repeat(64 * 1024);
+    for field in 0..=state_mib * 16 {
+        write(&slow, &format!("f{field}"), &value).await.unwrap();
+    }
     let rate = std::num::NonZeroU32::new(1_000_000);
     for node in &nodes {
         let (from, to) = (node.candidate.placement.address, slow.candidate.placement.address);
         network.set_link(from, to, Link { rate, ..Link::default() });
     }
-    let value = "x".repeat(64 * 1024);
-    for round in 0..400 {
-        write(&nodes[0], "f", &value).await.unwrap();
+    let mut largest = 0;
+    for _ in 0..400 {
+        write(&nodes[0], "f0", &value).await.unwrap();
         tokio::time::sleep(Duration::from_millis(10)).await;
-        let size = nodes.iter().map(|node| node.consensus.status().log.1).max().unwrap();
-        assert!(size < 12 << 20, "{size} bytes after {round} rounds");
+        largest = nodes.iter().map(|node| node.consensus.status().log.1).fold(largest, usize::max);
     }
     network.reset_links();
     let applied = |node: &TestNode| node.consensus.status().applied;
     until("the same position", || applied(&slow) == applied(&nodes[0])).await;
+    largest
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_is_slower_than_the_writes_does_not_make_the_log_grow_without_end() {
+    let largest = largest_log_beside_a_slow_voter(0).await;
+    assert!(largest < 12 << 20, "{largest} bytes");
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_log_may_grow_to_the_size_of_a_large_state_for_a_slow_voter() {
+    let largest = largest_log_beside_a_slow_voter(14).await;
+    assert!((13 << 20..18 << 20).contains(&largest), "{largest} bytes");
 }
