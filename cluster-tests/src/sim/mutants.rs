@@ -106,12 +106,12 @@ pub fn run(line: &Line) -> Outcome {
         return Ok(());
     }
     let chosen = choose(&list, &line.only)?;
-    let program = build(&line.sources, &copy, &line.profile)?;
+    let program = build(&copy, &line.profile)?;
     let mut escaped = Vec::new();
     let mut table = String::from("| mutant | seeds | caught by |\n|---|---:|---|\n");
     for mutant in chosen {
         let caught = match &mutant.test {
-            Some(test) => catch_by_test(&line.sources, &copy, &mutant.name, test)?,
+            Some(test) => catch_by_test(&copy, &mutant.name, test)?,
             None => catch(&program, mutant, line)?,
         };
         let escape = || (format!("> {}", line.seeds_max), "ESCAPED".to_owned());
@@ -211,29 +211,21 @@ fn put(path: &Path, bytes: &[u8]) -> Outcome {
     Ok(std::fs::write(path, bytes)?)
 }
 
-/// Builds the copy, beside the sources' own programs, whose dependencies it shares.
-fn build(sources: &Path, copy: &Path, profile: &str) -> Outcome<PathBuf> {
-    let target = std::path::absolute(sources.join("target"))?;
-    let mut cargo = Command::new("cargo");
-    cargo.current_dir(copy).env("CARGO_TARGET_DIR", &target);
-    // The copy breaks rules of form on purpose.
-    cargo.args([
-        "build",
-        "--profile",
-        profile,
-        "--workspace",
-        "--bin",
-        "cluster-tests",
-        "--config",
-    ]);
-    cargo.arg("profile.sim.incremental=false").args(["--locked"]);
-    if !cargo.status()?.success() {
+/// Cargo in the copy, with a build folder of its own. In a shared one, cargo would take the copy's results for those of the sources.
+fn cargo_in(copy: &Path, awake: Option<&str>) -> Command {
+    let mut cargo = copy_with(Path::new("cargo"), awake);
+    cargo.current_dir(copy).env("CARGO_TARGET_DIR", "target").env("CARGO_INCREMENTAL", "0");
+    cargo
+}
+
+/// Builds the copy, and gives its test program.
+fn build(copy: &Path, profile: &str) -> Outcome<PathBuf> {
+    let mut cargo = cargo_in(copy, None);
+    cargo.args(["build", "--locked", "--workspace", "--bin", "cluster-tests"]);
+    if !cargo.args(["--profile", profile]).status()?.success() {
         return Err(Failure::new("the copy with the mutants does not build"));
     }
-    // Kept apart, since a build of the sources puts its own program there.
-    let program = copy.join("cluster-tests-with-mutants");
-    std::fs::copy(target.join(profile).join("cluster-tests"), &program)?;
-    Ok(program)
+    Ok(copy.join("target").join(profile).join("cluster-tests"))
 }
 
 /// Tries a mutant's scenario, then seeds. Gives how many seeds it took, and the finding, which counts only if it is the mutant's own.
@@ -258,16 +250,10 @@ fn catch(program: &Path, mutant: &Mutant, line: &Line) -> Outcome<Option<(String
 }
 
 /// Runs one test of the copy's library, which must pass without the mutant. Gives no count of seeds, and the name of the test if it fails.
-fn catch_by_test(
-    sources: &Path,
-    copy: &Path,
-    mutant: &str,
-    test: &str,
-) -> Outcome<Option<(String, String)>> {
-    let target = std::path::absolute(sources.join("target"))?;
+fn catch_by_test(copy: &Path, mutant: &str, test: &str) -> Outcome<Option<(String, String)>> {
     let run = |awake: Option<&str>| -> Outcome<String> {
-        let mut cargo = copy_with(Path::new("cargo"), awake);
-        cargo.current_dir(copy).env("CARGO_TARGET_DIR", &target).stderr(Stdio::inherit());
+        let mut cargo = cargo_in(copy, awake);
+        cargo.stderr(Stdio::inherit());
         let told = cargo.args(["test", "--locked", "--workspace", "--lib", "--", "--exact", test]);
         Ok(String::from_utf8_lossy(&told.output()?.stdout).into_owned())
     };
