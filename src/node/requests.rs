@@ -49,7 +49,7 @@ impl Node {
     ///
     /// Reads are linearizable; a read behind a
     /// write sees it. A blocking command (see [`Command::is_blocking`]) belongs to [`Node::wait`]. Cost: reads in front
-    /// share one read index, everything from the first write to the last is one log entry.
+    /// share one read index. The requests from the first write to the last share log entries of up to 1 MiB.
     ///
     /// # Cancel safety
     /// The requests may still take effect.

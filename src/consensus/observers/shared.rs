@@ -18,7 +18,7 @@ use crate::consensus::replica::raft::Vote;
 use crate::consensus::replica::shared::Replica;
 use crate::ids::{NodeId, Placement};
 
-/// How often is looked for a leader where nothing tells of one.
+/// How often a task looks for a leader when no event announces one.
 const LOOK: Duration = Duration::from_millis(5);
 
 /// The state that the tasks of this module share, and that of each lower layer.

@@ -147,7 +147,7 @@ impl Writer {
         }
     }
 
-    /// Tells whether nobody waits for anything, and all is there for the next who comes, or there is no cluster yet.
+    /// Tells whether no request waits, and the writer is either ready for the next one or has no cluster yet.
     fn is_calm(&self) -> bool {
         let replica = &self.shared.replica;
         let is_settled = match self.way {
