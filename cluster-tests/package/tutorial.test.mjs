@@ -1,6 +1,6 @@
 // Follows docs/tutorial.md on one machine: its files and commands are read from the page, with other ports.
 import assert from "node:assert/strict";
-import { execSync, spawn } from "node:child_process";
+import { execSync, fork, spawn } from "node:child_process";
 import { once } from "node:events";
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createServer } from "node:net";
@@ -70,6 +70,14 @@ test("one process", async () => {
   assert.equal(player.seen[0].pid, server.pid);
   await nodes(1);
   await stop(player);
+  await stop(server);
+});
+
+test("the server sends the message that PM2 waits for", async () => {
+  const server = fork("server.mjs", { ...options, execPath: "node", execArgv: [], stdio: "ignore" });
+  children.push(server);
+  const [message] = await once(server, "message", { signal: AbortSignal.timeout(60_000) });
+  assert.equal(message, "ready");
   await stop(server);
 });
 
