@@ -45,6 +45,8 @@ export class Servers extends Array {
       await servers.add();
       await Promise.all(Array.from({ length: count - 1 }, () => servers.add()));
       await servers.know(count);
+      // A node is ready before it votes, and two voters on two hosts survive no fault.
+      if (options.isApart && count >= 3) await servers.haveThreeVoters();
     } catch (error) {
       await servers.stop();
       throw error;
@@ -72,6 +74,12 @@ export class Servers extends Array {
   async know(count, servers = this.living()) {
     const counts = () => Promise.all(servers.map((server) => server.run(({ io }) => io.of("/").adapter.serverCount())));
     await until(`the servers count ${count}`, async () => (await counts()).every((known) => known === count));
+  }
+
+  /** Asks the leader, because `voters` in a status also lists the nodes of a change that is half done. */
+  async haveThreeVoters() {
+    const decisions = () => Promise.all(this.map((server) => server.run(async ({ node }) => (await node.status()).manager?.decision)));
+    await until("three voters", async () => (await decisions()).includes("nothing: 3 of 3 voters answer"));
   }
 
   /** Connects a client, which notes its events in `events`. */
