@@ -18,6 +18,7 @@ use crate::consensus::replica::raft::Types;
 use crate::consensus::replica::wire::{Answer, COMMIT_NEXT, Call, SnapshotDone, SnapshotHeader};
 use crate::consensus::requests::features::review;
 use crate::consensus::requests::{propose, read_index, showing};
+use crate::consensus::survival::formation::is_open;
 use crate::consensus::survival::shared::Survival;
 use crate::consensus::survival::{deaths, reform, split, survey};
 use crate::consensus::users;
@@ -91,6 +92,9 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
     match call {
         Call::Promise { initiator, formation } => {
             shared.first_promise.promise(&shared.replica, initiator, formation)
+        }
+        Call::Found { formation, .. } if !is_open(shared, formation) => {
+            Answer::Refused { reason: "has left that formation".to_owned() }
         }
         Call::Found { initiator, formation, settings } => {
             shared.first_promise.promise_with(&shared.replica, initiator, formation, *settings)

@@ -59,7 +59,10 @@ impl FirstPromise {
             return Answer::Refused { reason: "promised to another formation".to_owned() };
         }
         *promise = Some(Promise { initiator, formation, at: Instant::now() });
-        replica.enter(formation, settings);
+        // A renewed request can reach a node that leads by now. Entering again would reset what it has told its followers.
+        if !replica.links.is_formation(formation) {
+            replica.enter(formation, settings);
+        }
         Answer::Done
     }
 

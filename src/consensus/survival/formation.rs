@@ -123,11 +123,10 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
     if shared.replica.is_member() {
         return;
     }
-    // Nodes of an older epoch may not have noticed yet that the cluster went on; there is no way back to them.
+    // Nodes of an older epoch may not have noticed yet that the cluster went on.
     let own = shared.replica.links.formation();
     let formed = others.iter().filter_map(|other| other.formation);
-    let is_open = |it: FormationId| it == own || !own.succeeds(it) && !shared.splits.has_left(it);
-    let formed = formed.filter(|formation| is_open(*formation));
+    let formed = formed.filter(|formation| is_open(shared, *formation));
     let formed = formed.max_by_key(|formation| (*formation == own, formation.rank()));
     if let Some(formation) = formed {
         join(shared, others, formation).await;
@@ -137,6 +136,10 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
     let Some(expect) = expect.filter(|_| own.epoch <= 1) else {
         return;
     };
+    if shared.replica.is_formed() {
+        renew_promises(shared, others, expect).await;
+        return;
+    }
     let waiting: BTreeMap<_, _> = others
         .iter()
         .filter(|other| other.is_forming)
@@ -145,7 +148,7 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
         .collect();
     let is_first = waiting.keys().next() == Some(&shared.replica.node);
     let is_free = shared.first_promise.holder().is_none_or(|holder| holder == shared.replica.node);
-    if waiting.len() >= expect.nodes && is_first && is_free && !shared.replica.is_formed() {
+    if waiting.len() >= expect.nodes && is_first && is_free {
         let members: BTreeMap<_, _> = waiting.into_iter().take(expect.nodes.max(1)).collect();
         let Some(formation) = gather_promises(shared, others, &members).await else { return };
         let voters = members.into_iter().take(expect.voters.max(1)).collect();
@@ -153,6 +156,44 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
             tracing::error!(%error, "could not form a cluster");
         }
     }
+}
+
+/// Asks the voters of a bootstrap that has stalled for their promises again.
+///
+/// A promise is not on disk, and it expires. A voter that has lost it refuses to vote, and gossip names only formations that have applied
+/// an entry. A bare majority could form beside a cluster of the others. So all voters and the expected number of nodes must be there,
+/// and a probe must find every node free. The probe reserves nothing.
+async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect) {
+    let replica = &shared.replica;
+    if shared.first_promise.holder().is_some() || others.len() + 1 < expect.nodes {
+        return;
+    }
+    let (initiator, formation) = (replica.node, replica.links.formation());
+    let voters: Vec<_> =
+        others.iter().filter(|other| replica.is_voter(other.node)).cloned().collect();
+    if voters.len() + 1 != replica.voters().len() || !replica.votes() {
+        return;
+    }
+    let is_free = async |other: &Candidate| {
+        let report = shared.probe((other.node, &other.placement), &[]).await;
+        report.is_some_and(|it| it.formation.or(it.entering).is_none_or(|it| it == formation))
+    };
+    if join_all(others.iter().map(is_free)).await.contains(&false) {
+        return;
+    }
+    let settings = Box::new(*replica.state.followed.borrow());
+    let call = Call::Found { initiator, formation, settings };
+    let ask = async |other: &Candidate| {
+        let peer = replica.links.peer(other.node, &other.placement);
+        replica.links.call_unformed(&peer, &call, CALL_MAX).await.is_ok()
+    };
+    join_all(voters.iter().map(ask)).await;
+}
+
+/// Tells whether this node may enter a formation. There is no way back to an older epoch, or to a formation that it has left.
+pub(crate) fn is_open(shared: &Survival, formation: FormationId) -> bool {
+    let own = shared.replica.links.formation();
+    formation == own || !own.succeeds(formation) && !shared.splits.has_left(formation)
 }
 
 /// Asks all `others` for their promise. Gives the formation if none refuses, and the `needed` ones have all answered.

@@ -26,6 +26,9 @@ pub(crate) const ABOUT_MAX: usize = 256;
 pub(crate) struct Report {
     /// The formation of which it has a state.
     pub(crate) formation: Option<FormationId>,
+    /// The formation that it has promised or joined, while it has no state of it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) entering: Option<FormationId>,
     /// The last formations that it has left.
     pub(crate) left: Vec<FormationId>,
     /// Its leader, if a quorum follows that one.
@@ -57,6 +60,8 @@ impl Survival {
         let dead: Vec<_> = dead.map(|(node, _)| *node).collect();
         // Before the journals, which are looked for in it.
         let formation = self.replica.is_member().then(|| self.replica.links.formation());
+        let entering =
+            Some(self.replica.links.formation()).filter(|it| it.is_some() && formation.is_none());
         let left = self.splits.last_left();
         let journal = if dead.is_empty() { None } else { self.left_behind().await };
         let has_called_back = match call_back {
@@ -67,6 +72,7 @@ impl Survival {
         };
         let report = Report {
             formation,
+            entering,
             left,
             keeps_journals: self.replica.state.recorder.get().is_some(),
             leader: self.observers.leader().filter(|_| {

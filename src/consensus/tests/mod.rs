@@ -3,6 +3,7 @@
 //! The scenarios use the module's public API. Every wait has a deadline.
 
 mod append;
+mod bootstrap;
 mod compaction;
 mod features;
 mod frozen;

@@ -1,0 +1,105 @@
+//! A bootstrap whose voters lose their promises before their first vote.
+//!
+//! Every wait has a deadline.
+
+use super::*;
+use crate::consensus::replica::wire::Call;
+use crate::storage::{SimDisk, Survival as PowerCut};
+
+const THREE: Option<Expect> = Some(Expect { nodes: 3, voters: 3 });
+
+async fn durable(network: &MemoryNetwork, number: u8, disk: &SimDisk) -> TestNode {
+    let id = NodeId::from_random(u64::from(number));
+    let store = Store::open(Arc::new(disk.clone()), id).unwrap();
+    node_of(network, number, Config::default(), &Place::Nowhere, store).await
+}
+
+async fn step(founder: &TestNode, others: &[TestNode]) {
+    let others: Vec<_> = others.iter().map(|other| other.candidate.clone()).collect();
+    founder.consensus.step_towards_cluster(&others, THREE).await;
+}
+
+/// Has the founder write its first entry, and cuts it off before a voter hears of that.
+async fn stall(network: &MemoryNetwork, founder: &TestNode, others: &[TestNode]) {
+    for other in others {
+        let link = Link { delay: Duration::from_millis(20), ..Link::default() };
+        network.set_link(address(1), other.candidate.placement.address, link);
+    }
+    step(founder, others).await;
+    network.isolate(address(1));
+    assert!(founder.consensus.shared.replica.is_formed());
+}
+
+async fn finish(network: &MemoryNetwork, founder: &TestNode, others: &[TestNode]) {
+    assert!(others.iter().all(|it| !it.consensus.shared.replica.links.formation().is_some()));
+    network.heal();
+    let deadline = Instant::now() + PATIENCE;
+    while founder.consensus.formation().is_none() {
+        assert!(Instant::now() < deadline, "the cluster has not formed");
+        step(founder, others).await;
+        tokio::time::sleep(Duration::from_millis(200)).await;
+    }
+    write(founder, "f", "v").await.unwrap();
+    for other in others {
+        assert_eq!(
+            other.consensus.shared.replica.links.formation(),
+            founder.consensus.formation().unwrap()
+        );
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn voters_that_restart_before_their_first_vote_are_asked_again() {
+    let (network, disks) = (MemoryNetwork::new(1), [SimDisk::new(), SimDisk::new()]);
+    let founder = durable(&network, 1, &SimDisk::new()).await;
+    let killed = [durable(&network, 2, &disks[0]).await, durable(&network, 3, &disks[1]).await];
+    stall(&network, &founder, &killed).await;
+    for number in [2, 3] {
+        network.remove(address(number));
+    }
+    let disks = disks.map(|disk| disk.power_cut(PowerCut::Everything));
+    let others = [durable(&network, 4, &disks[0]).await, durable(&network, 5, &disks[1]).await];
+    let addresses = others.iter().map(|it| (it.candidate.node, it.candidate.placement.address));
+    founder.consensus.set_addresses(addresses.collect());
+    finish(&network, &founder, &others).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn voters_that_gave_up_their_promise_are_asked_again_once_all_are_free() {
+    let network = MemoryNetwork::new(1);
+    let founder = node(&network, 1).await;
+    let others = [node(&network, 2).await, node(&network, 3).await];
+    stall(&network, &founder, &others).await;
+    for shared in others.iter().map(|other| &other.consensus.shared) {
+        shared.first_promise.withdraw(&shared.replica, shared.replica.links.formation());
+    }
+    // The last voter takes part in another bootstrap.
+    let (last, rival) = (&others[1].consensus.shared, FormationId::first(7));
+    last.first_promise.promise(&last.replica, NodeId::from_random(77), rival);
+    network.heal();
+    until("the promise to expire", || founder.consensus.shared.first_promise.holder().is_none())
+        .await;
+    step(&founder, &others[..1]).await;
+    step(&founder, &others).await;
+    assert!(!others[0].consensus.shared.replica.links.formation().is_some());
+    last.first_promise.withdraw(&last.replica, rival);
+    // All voters are free, but a fourth node is expected.
+    let candidates = others.each_ref().map(|other| other.candidate.clone());
+    founder.consensus.step_towards_cluster(&candidates, Some(Expect { nodes: 4, voters: 3 })).await;
+    finish(&network, &founder, &others).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_request_for_a_promise_does_not_reset_a_member() {
+    let network = MemoryNetwork::new(1);
+    let nodes = [node(&network, 1).await, node(&network, 2).await];
+    form(&nodes).await;
+    let [first, second] = nodes.each_ref().map(|node| &node.consensus.shared.replica);
+    let entered = first.links.formations();
+    let settings = Box::new(*second.state.followed.borrow());
+    let call =
+        Call::Found { initiator: second.node, formation: second.links.formation(), settings };
+    let peer = second.links.peer(first.node, &first.placement);
+    assert!(matches!(second.links.call_unformed(&peer, &call, PATIENCE).await, Ok(Answer::Done)));
+    assert!(!entered.has_changed().unwrap());
+}
