@@ -230,9 +230,11 @@ fn members(status: &Value) -> impl Iterator<Item = SocketAddr> {
 }
 
 /// How much of the cluster's history a node has; more is greater. Logs are compared as Raft compares them in an election.
-pub(super) fn progress(status: &Value) -> [Option<u64>; 3] {
+/// Of two equal logs, that of a voter is greater: an observer may have been started with `--no-vote`.
+pub(super) fn progress(status: &Value) -> ([Option<u64>; 3], bool) {
     let raft = &status["raft"];
-    [&status["cluster"]["epoch"], &raft["last_log_term"], &raft["last_log"]].map(Value::as_u64)
+    let log = [&status["cluster"]["epoch"], &raft["last_log_term"], &raft["last_log"]];
+    (log.map(Value::as_u64), raft["role"] != "observer")
 }
 
 /// The body of an answer, for a reader that blocks.

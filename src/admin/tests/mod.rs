@@ -19,7 +19,7 @@ use crate::adapters::Ports;
 use crate::command::{self, Reply};
 use crate::node::config::Url;
 use crate::node::operator::Request;
-use crate::node::status::State;
+use crate::node::status::{Role, State};
 use crate::node::{Config, Node};
 use crate::rendezvous::Options;
 use crate::transport::Secret;
@@ -217,4 +217,14 @@ fn the_newest_log_counts_and_not_what_is_applied() {
     assert!(progress(2, 105, 99) > progress(2, 100, 100));
     // A leader that was cut off may have a longer log of an older term.
     assert!(progress(3, 101, 100) > progress(2, 120, 100));
+}
+
+#[test]
+fn an_observer_is_chosen_only_if_its_log_is_newer() {
+    let progress = |role: Role, last: u64| {
+        let raft = serde_json::json!({"role": role, "last_log_term": 2, "last_log": last});
+        super::fleet::progress(&serde_json::json!({"cluster": {"epoch": 1}, "raft": raft}))
+    };
+    assert!(progress(Role::Follower, 100) > progress(Role::Observer, 100));
+    assert!(progress(Role::Observer, 101) > progress(Role::Follower, 100));
 }
