@@ -20,7 +20,8 @@ impl Consensus {
     /// Submits requests that take effect in their order, next to each other, and gives their replies. Cost: one share of a log entry, one round trip to the leader and one to a majority.
     ///
     /// # Errors
-    /// [`Error::TooLarge`] and [`Error::TryAgain`] when they surely had no effect, [`Error::Unknown`] when nobody knows.
+    /// [`Error::TooLarge`] and [`Error::TryAgain`] when they surely had no effect,
+    /// [`Error::Unknown`] when this node cannot tell.
     ///
     /// # Cancel safety
     /// The requests may still take effect.
@@ -52,10 +53,10 @@ impl Consensus {
     /// Submits a blocking command. What it takes off a list is held until its [`Consensus::receipt`] is confirmed.
     ///
     /// # Errors
-    /// As [`Consensus::submit`]; then nobody waits, and what was taken goes back.
+    /// As [`Consensus::submit`]; then the wait ends, and what was taken goes back.
     ///
     /// # Cancel safety
-    /// Nobody waits then, and what was taken goes back.
+    /// The wait ends then, and what was taken goes back.
     pub async fn claim(&self, operation: Operation) -> Result<Reply, Error> {
         self.claim_for(None, operation).await
     }

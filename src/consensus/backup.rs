@@ -25,7 +25,7 @@ use crate::rdb::{self, FileReader, LeftOut};
 use crate::storage::{self, BackupFile, Encoder};
 use crate::time::{Timestamp, UnixOffset};
 
-/// How many chunks wait for whoever takes them.
+/// How many chunks wait for the receiver.
 const CHUNKS_AHEAD: usize = 2;
 
 /// Why a file is no backup. Give up on it.
@@ -87,8 +87,9 @@ pub struct Backup {
 }
 
 impl Backup {
-    /// Reads a backup whole and checks every byte, or an RDB file of Redis. What was bound to a process is left out, since that process is not part
-    /// of the new cluster. Cost: that of reading and decoding the file; call it where waiting hurts nobody.
+    /// Reads a backup whole and checks every byte, or an RDB file of Redis. What was bound to a
+    /// process is left out, since that process is not part of the new cluster. Cost: that of
+    /// reading and decoding the file; call it on a thread that may block.
     ///
     /// # Errors
     /// When it is no backup, damaged, cut short, or of another version.
@@ -222,7 +223,7 @@ impl Consensus {
             keyspace.end_all_sessions();
             let snapshot = keyspace.snapshot();
             drop(keyspace);
-            // Whoever no longer takes it has no use for the end.
+            // A receiver that has gone does not need the rest.
             let _all = snapshot.redis_file().try_for_each(|piece| outbox.blocking_send(piece));
         });
         Ok(pieces)
@@ -274,7 +275,7 @@ impl Consensus {
         self.shared.replica.state.recorder.get_or_init(|| recorder);
     }
 
-    /// The formation whose entries this node applies.
+    /// The incarnation whose entries this node applies.
     pub(crate) fn formations(&self) -> watch::Receiver<FormationId> {
         self.shared.replica.links.formations()
     }
@@ -330,7 +331,7 @@ fn encode(meta: SnapshotMeta, snapshot: Snapshot) -> mpsc::Receiver<Bytes> {
             }
             sent = outbox.blocking_send(encoder.chunk(&chunk));
         }
-        // Whoever no longer takes it has no use for the end.
+        // A receiver that has gone does not need the end.
         let _gone = outbox.blocking_send(encoder.end());
     });
     pieces

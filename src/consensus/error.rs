@@ -28,7 +28,7 @@ pub enum Error {
     /// The engine cannot go on. Stop the node.
     #[error("consensus failed: {0}")]
     Fatal(String),
-    /// The disk cannot be used any more, or holds what nobody wrote. Stop the node.
+    /// The disk cannot be used any more, or holds data that no node wrote. Stop the node.
     #[error("{0}")]
     Disk(String),
 }

@@ -41,7 +41,7 @@ impl Consensus {
         formation::found(&self.shared, others, stored).await
     }
 
-    /// Tells whether this node has left a formation and has no state of another yet.
+    /// Tells whether this node has left an incarnation and has no state of another yet.
     pub(crate) fn is_between_clusters(&self) -> bool {
         self.shared.replica.state.awaited_snapshot().is_some()
     }

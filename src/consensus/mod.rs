@@ -361,7 +361,7 @@ impl Consensus {
         &self.shared.replica.state.notifications
     }
 
-    /// The formation that this node is in, if it is in one.
+    /// The incarnation that this node is in, if it is in one.
     #[must_use]
     pub fn formation(&self) -> Option<FormationId> {
         self.shared.replica.is_member().then(|| self.shared.replica.links.formation())
@@ -382,8 +382,8 @@ impl Consensus {
         leave::outlast(&self.shared.voters, most).await;
     }
 
-    /// Leaves the group: hands over if that was not done before, and ends the session. Comes back in bounded time, whether
-    /// or not anybody has answered.
+    /// Leaves the group: hands over if that was not done before, and ends the session. Comes back
+    /// in bounded time, whether or not any node has answered.
     pub async fn leave(&self) {
         leave::leave(&self.shared.voters).await;
     }

@@ -59,7 +59,7 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
             Class::Gossip | Class::Control | Class::Publish | Class::Tunnel => Ok(()),
         }
     };
-    // What a stream carries belongs to the formation that it was opened in.
+    // What a stream carries belongs to the incarnation that it was opened in.
     let served = tokio::select! {
         served = served => served,
         () = shared.replica.links.left(formation) => Ok(()),

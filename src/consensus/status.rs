@@ -40,11 +40,11 @@ pub struct Status {
     pub last_log: u64,
     /// The term in which that entry was made.
     pub last_log_term: u64,
-    /// The formation; [`FormationId::NONE`] while there is none.
+    /// The incarnation; [`FormationId::NONE`] while there is none.
     pub formation: FormationId,
     /// Who votes.
     pub voters: Vec<NodeId>,
-    /// Everybody in the group, learners included.
+    /// Every node in the group, learners included.
     pub members: BTreeMap<NodeId, Placement>,
     /// This node's session, once it is open.
     pub session: Option<SessionId>,

@@ -1,8 +1,8 @@
-//! Claim files, `<formation id>.claim`: they let one of two processes continue alone while the
+//! Claim files, `<incarnation id>.claim`: they let one of two processes continue alone while the
 //! other does not answer.
 //!
 //! ```text
-//! quorate 1 <LF> next <formation id> <LF> by <node id> <LF> other <node id> <LF>     then, before others get its state: shared <LF>
+//! quorate 1 <LF> next <incarnation id> <LF> by <node id> <LF> other <node id> <LF>     then, before others get its state: shared <LF>
 //! ```
 //!
 //! Creates, reads and removes them. Does not decide when to claim. Invariants: of several
@@ -23,7 +23,7 @@ const SHARED_LINE: &str = "shared";
 /// The most bytes of a claim that are read.
 const SIZE_MAX: u64 = 512;
 
-/// Where the claim over a formation is.
+/// Where the claim over an incarnation is.
 pub(super) fn path_of(folder: &Path, over: FormationId) -> PathBuf {
     folder.join(format!("{over}.{ENDING}"))
 }
@@ -90,7 +90,7 @@ pub(super) fn is_claim(path: &Path) -> bool {
 
 /// Removes a claim whose time has come, unless the process lives that it was made against.
 pub(super) fn clear(path: &Path, judge: impl Fn(NodeId) -> Evidence) -> io::Result<()> {
-    // What is no claim is needed by nobody.
+    // No process needs a file that is not a claim.
     let claim = read(path).ok().flatten();
     let is_needed = claim.is_some_and(|claim| judge(claim.other) == Evidence::Alive);
     let age = fs::metadata(path)?.modified()?.elapsed().unwrap_or_default();

@@ -9,7 +9,8 @@ use crate::ids::NodeId;
 /// Why a lock is not to be had.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// The folder or a file in it cannot be used. Somebody must change that, or name another folder.
+    /// The folder or a file in it cannot be used. The operator must change that, or name another
+    /// folder.
     #[error("lock folder {}: {source}", folder.display())]
     Folder {
         /// The folder.

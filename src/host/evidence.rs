@@ -18,10 +18,11 @@ pub enum Evidence {
     Unknown,
 }
 
-/// The word of a process that it goes on alone from a formation, since the other one that it needs does not answer.
+/// The word of a process that it goes on alone from an incarnation, since the other one that it
+/// needs does not answer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// The formation that it goes on as.
+    /// The incarnation that it goes on as.
     pub next: FormationId,
     /// Who made it.
     pub by: NodeId,

@@ -36,7 +36,7 @@ pub(super) struct LockFile {
     boot: String,
     /// None once it was let go.
     file: Mutex<Option<File>>,
-    /// The claim by which this process goes on, while nobody else can have its state.
+    /// The claim by which this process goes on, while no other process can have its state.
     unshared: Mutex<Option<PathBuf>>,
 }
 
@@ -239,7 +239,7 @@ fn read(file: &File) -> io::Result<LockContents> {
     Ok(told)
 }
 
-/// Makes the folder, or sees to it that nobody else can change what is in it.
+/// Makes the folder, or sees to it that no other user can change what is in it.
 pub(super) fn prepare(folder: &Path) -> Result<(), Error> {
     let failed = |source| Error::Folder { folder: folder.to_owned(), source };
     #[cfg_attr(not(unix), expect(unused_mut, reason = "it has no mode there"))]

@@ -27,7 +27,7 @@ pub struct Turn(#[expect(dead_code, reason = "it is held, not used")] File);
 pub enum Share {
     /// By one at a time.
     Alone,
-    /// By any number at a time, while nobody has it alone.
+    /// By any number of processes at a time, while none has it alone.
     Together,
 }
 

@@ -15,7 +15,7 @@ pub(super) const KEPT: Duration = Duration::from_secs(24 * 60 * 60);
 /// Tells apart what one process makes at the same moment.
 static COUNT: AtomicU64 = AtomicU64::new(0);
 
-/// Makes a file for this user alone, under a name that nobody else uses.
+/// Makes a file for this user alone, under a name that no other file has.
 pub(super) fn create_new(folder: &Path) -> io::Result<(PathBuf, File)> {
     let process = std::process::id();
     let mut options = OpenOptions::new();

@@ -25,7 +25,7 @@ struct Inner {
     boot: Option<u64>,
     /// How many holds were taken.
     starts: u64,
-    /// By the formation that they are over.
+    /// By the incarnation that they are over.
     claims: BTreeMap<FormationId, Claim>,
 }
 

@@ -139,7 +139,7 @@ impl Host {
         }
     }
 
-    /// Watches the processes of this host, so that nobody has to look again and again.
+    /// Watches the processes of this host, so that the caller need not poll.
     #[must_use]
     pub fn watch(&self) -> Watch {
         match &*self.0 {
@@ -158,8 +158,9 @@ impl Host {
         }
     }
 
-    /// Claims to go on alone from the formation `over` as `next`; tells whether nobody had claimed that before. To be done once
-    /// this process does nothing more in `over`. Cost: makes two names for one file.
+    /// Claims to go on alone from the incarnation `over` as `next`; tells whether no process had
+    /// claimed that before. To be done once this process does nothing more in `over`. Cost: makes
+    /// two names for one file.
     ///
     /// # Errors
     /// When the claim cannot be made; there is none then.
@@ -176,7 +177,7 @@ impl Host {
         }
     }
 
-    /// Gives the claim over a formation. Cost: opens one file.
+    /// Gives the claim over an incarnation. Cost: opens one file.
     ///
     /// # Errors
     /// When it cannot be told whether there is one.
@@ -192,7 +193,7 @@ impl Host {
     /// noted.
     ///
     /// # Errors
-    /// When it cannot be noted; nobody may get the state then.
+    /// When it cannot be noted; no other node may get the state then.
     pub fn share(&self) -> Result<(), Error> {
         match &*self.0 {
             Hold::File(file) => file.share(),
@@ -204,7 +205,8 @@ impl Host {
         }
     }
 
-    /// Removes the claim over a formation if it was made against this process, which has followed it.
+    /// Removes the claim over an incarnation if it was made against this process, which has
+    /// followed it.
     pub fn settle(&self, over: FormationId) {
         match &*self.0 {
             Hold::File(file) => file.settle(over),
@@ -223,8 +225,9 @@ impl Host {
         }
     }
 
-    /// Lets the lock go, once the node has stopped for good. One that the others have let go leaves no trace; one that may
-    /// still be counted on, or went on alone and shared its state with nobody, is from now on known to be dead.
+    /// Lets the lock go, once the node has stopped for good. One that the others have let go leaves
+    /// no trace; one that may still be counted on, or went on alone and shared its state with no
+    /// other node, is from now on known to be dead.
     pub fn release(&self, is_let_go: bool) {
         match &*self.0 {
             Hold::File(file) => file.release(is_let_go),

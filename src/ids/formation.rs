@@ -1,4 +1,4 @@
-//! The id of a cluster's incarnation, which the API calls a formation.
+//! The id of a cluster's incarnation, which the API calls a `FormationId`.
 //!
 //! Defines its three numbers, its text form, and the rank of two incarnations. Invariants:
 //! incarnations of different lineages share nothing; within a branch, only the incarnation with the
@@ -25,7 +25,8 @@ const MARK: u64 = 0xfff << 52;
 /// The bits of either that are random.
 const RANDOM: u64 = 0xffff;
 
-/// The formations that share one history, in which each has all that the one before had acknowledged.
+/// The incarnations that share one history, in which each has all that the one before had
+/// acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Branch {
     lineage: u64,
@@ -46,8 +47,8 @@ impl fmt::Display for Branch {
     }
 }
 
-/// Names one formation of a cluster. Two clusters that share a name and a secret differ in it, and refuse each other's
-/// Raft traffic; so do the cluster before and after it was formed anew.
+/// Names one incarnation of a cluster. Two clusters that share a name and a secret differ in it,
+/// and refuse each other's Raft traffic; so do the cluster before and after it was formed anew.
 ///
 /// ```text
 /// lineage, 16 hexadecimal digits . epoch, decimal . draw, 16 hexadecimal digits
@@ -56,7 +57,7 @@ impl fmt::Display for Branch {
     Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize,
 )]
 pub struct FormationId {
-    /// What the initiator of the first formation drew; never changes. Zero: no formation.
+    /// What the initiator of the bootstrap drew; never changes. Zero: no incarnation.
     pub lineage: u64,
     /// How many times the cluster was formed: 1, and one more each time survivors form it anew.
     pub epoch: u64,
@@ -65,10 +66,10 @@ pub struct FormationId {
 }
 
 impl FormationId {
-    /// No formation.
+    /// No incarnation.
     pub const NONE: Self = Self { lineage: 0, epoch: 0, draw: 0 };
 
-    /// Gives the first formation of a cluster, of a random number.
+    /// Gives the first incarnation of a cluster, of a random number.
     #[must_use]
     pub fn first(draw: u64) -> Self {
         Self { lineage: draw.max(1), epoch: 1, draw: draw.max(1) }
@@ -80,7 +81,7 @@ impl FormationId {
         Self { lineage, epoch: 1, draw: unmarked(draw) }
     }
 
-    /// Gives the formation in which survivors of this one go on.
+    /// Gives the incarnation in which survivors of this one go on.
     #[must_use]
     pub fn next(self, draw: u64) -> Self {
         let draw = match self.branch().bits {
@@ -90,7 +91,7 @@ impl FormationId {
         Self { lineage: self.lineage, epoch: self.epoch.saturating_add(1), draw }
     }
 
-    /// Gives the formation in which so many survivors go on while others may do so too.
+    /// Gives the incarnation in which so many survivors go on while others may do so too.
     pub(crate) fn branch_off(self, survivors: usize, draw: u64) -> Self {
         let depth = self.branch().depth().saturating_add(1).min(0xfff);
         let survivors = u64::from(u8::try_from(survivors).unwrap_or(u8::MAX));
@@ -125,7 +126,7 @@ impl FormationId {
         (Reverse(self.lineage), Reverse(branch.depth()), branch.bits, self.epoch, self.draw)
     }
 
-    /// Tells whether this names a formation at all.
+    /// Tells whether this names an incarnation at all.
     #[must_use]
     pub fn is_some(self) -> bool {
         self != Self::NONE

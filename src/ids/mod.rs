@@ -154,7 +154,7 @@ pub enum Error {
     /// Not a node id.
     #[error("node id '{0}' is not 13 hexadecimal digits of a number from 1 to 2^52 - 1")]
     NodeId(String),
-    /// Not a formation.
+    /// Not an incarnation id.
     #[error(
         "formation '{0}' is not two numbers of 16 hexadecimal digits with an epoch from 1 between them"
     )]

@@ -24,7 +24,7 @@ pub struct Facts {
     pub role: String,
     /// Where it is in its life.
     pub state: State,
-    /// The formation that it belongs to, once it does.
+    /// The incarnation that it belongs to, once it does.
     pub formation: Option<FormationId>,
     /// The host it runs on; nodes of one host fail together.
     pub host: String,

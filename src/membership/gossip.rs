@@ -130,7 +130,7 @@ impl chitchat::transport::Socket for Socket {
                 self.has_given = true;
                 Ok(received)
             }
-            // Nobody can put anything in any more; that must not end the engine.
+            // All senders are gone; that must not end the engine.
             None => std::future::pending().await,
         }
     }

@@ -169,7 +169,7 @@ impl Membership {
         self.signals.changed.notify_one();
     }
 
-    /// Gossips once with whoever is at `address`.
+    /// Gossips once with whichever node is at `address`.
     pub(crate) fn contact(&self, address: SocketAddr) {
         // An engine that has stopped is reported where it stops.
         let _stopped = self.engine.0.gossip(address);
@@ -187,7 +187,7 @@ impl Membership {
         self.put(facts::STATE, &state.to_string()).await;
     }
 
-    /// Tells the others which formation this node belongs to.
+    /// Tells the others which incarnation this node belongs to.
     pub async fn set_formation(&self, formation: FormationId) {
         self.put(facts::FORMATION, &formation.to_string()).await;
     }

@@ -2,7 +2,7 @@
 //!
 //! `command/subscribers.rs` describes the exchange. Only the caller of that request waits for the
 //! other nodes. Invariants: each answer was gathered after the request came; a script never hears
-//! that nobody listens while a node has not answered.
+//! that no subscriber listens while a node has not answered.
 
 use std::time::Duration;
 

@@ -175,7 +175,7 @@ impl Node {
     }
 }
 
-/// Draws 32 bytes that nobody can guess.
+/// Draws 32 unpredictable bytes.
 pub(crate) fn random() -> Result<[u8; 32], StartError> {
     let mut bytes = [0; 32];
     let filled = rand::rngs::SysRng.try_fill_bytes(&mut bytes);

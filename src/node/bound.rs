@@ -13,9 +13,10 @@ use crate::consensus::Client;
 /// are gone on all nodes, in one step, when the session of this process ends: at [`Node::leave`], or when the process has died
 /// or has been silent for `cluster.session_timeout`. A counter is lowered by what was added through this.
 ///
-/// A process that was only silent puts them back by itself, as far as nobody else has taken their place, and is told: see
-/// [`Event::SessionRenewed`](super::Event::SessionRenewed). Lists and float increments are not bound. A later write of the same
-/// key or field that is not bound makes it stay.
+/// A process that was only silent puts them back by itself, except where another write has taken
+/// their place, and is told: see [`Event::SessionRenewed`](super::Event::SessionRenewed). Lists and
+/// float increments are not bound. A later write of the same key or field that is not bound makes
+/// it stay.
 #[derive(Clone, Debug)]
 pub struct Bound(Node);
 

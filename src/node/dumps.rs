@@ -163,7 +163,7 @@ impl Node {
         let snapshot = self.consensus().with_state(Keyspace::snapshot);
         let (outbox, pieces) = mpsc::channel(1);
         let _writing = tokio::task::spawn_blocking(move || {
-            // Whoever no longer takes it has no use for the end.
+            // A receiver that has gone does not need the rest.
             let _all = snapshot.libraries_file().try_for_each(|piece| outbox.blocking_send(piece));
         });
         Ok(pieces)

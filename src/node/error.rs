@@ -39,10 +39,10 @@ pub enum Error {
 /// Why a node does not start, or does not go on.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// A key of the configuration, or a file that it names. Somebody must change it.
+    /// A key of the configuration, or a file that it names. The operator must change it.
     #[error("{0}")]
     Config(#[from] super::config::Error),
-    /// The cluster port or the credentials cannot be used. Somebody must change them.
+    /// The cluster port or the credentials cannot be used. The operator must change them.
     #[error("{0}")]
     Transport(#[from] transport::Error),
     /// Gossip cannot go on.
@@ -51,7 +51,8 @@ pub enum StartError {
     /// Consensus cannot go on.
     #[error("{0}")]
     Consensus(#[from] consensus::Error),
-    /// The lock of this process cannot be taken. Somebody must change its folder, or stop the process that holds it.
+    /// The lock of this process cannot be taken. The operator must change its folder, or stop the
+    /// process that holds it.
     #[error("{0}")]
     Host(#[from] host::Error),
     /// Pub/sub refuses its settings.
@@ -60,7 +61,7 @@ pub enum StartError {
     /// The data folder cannot be used: it is in use, damaged, or the system refuses.
     #[error("{0}")]
     Storage(#[from] storage::Error),
-    /// The backup that the cluster was to begin with. Somebody must name another.
+    /// The backup that the cluster was to begin with. The operator must name another.
     #[error("cannot restore: {0}")]
     Restore(#[from] consensus::BackupError),
     /// The system has no random bytes.
@@ -69,7 +70,7 @@ pub enum StartError {
 }
 
 impl StartError {
-    /// Tells whether somebody must change the configuration before another try can succeed.
+    /// Tells whether the operator must change the configuration before another try can succeed.
     #[must_use]
     pub const fn is_configuration(&self) -> bool {
         match self {

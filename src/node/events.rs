@@ -39,7 +39,7 @@ pub enum Event {
         new: SessionId,
         /// How many keys, fields, members and shares are back.
         restored: usize,
-        /// What is not: somebody has put something else there meanwhile, which stays.
+        /// What is not back: a client has put something else there meanwhile, which stays.
         lost: Arc<[Taken]>,
     },
     /// Another node leads, or none does for the moment. Comes within 50 ms.
@@ -64,7 +64,7 @@ pub enum Event {
     /// Keyspace notifications were not given to the listeners of this node, who are told the same: more happened at once than
     /// can wait, or the node has taken over a whole state.
     NotificationsLost {
-        /// How many; none when nobody knows.
+        /// How many; none when the number is unknown.
         count: Option<u64>,
     },
     /// So many events before this one are lost, because they were not taken in time.
@@ -109,7 +109,7 @@ impl Node {
 
     pub(super) fn tell(&self, event: Event) {
         self.note_event(&event);
-        // Nobody may listen.
+        // There may be no listener.
         let _nobody = self.0.events.send(event);
     }
 }

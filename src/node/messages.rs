@@ -49,7 +49,7 @@ impl Node {
     /// not be awaited.
     ///
     /// # Errors
-    /// When the message is larger than allowed; then nobody received it.
+    /// When the message is larger than allowed; then no subscriber received it.
     pub fn publish(
         &self,
         kind: Kind,
@@ -71,10 +71,11 @@ impl Node {
         self.pubsub().publish_all(drafts, true)
     }
 
-    /// Publishes what may be lost, for state that the next message replaces (positions, cursors): one QUIC datagram to each node
-    /// that may listen. Older ones never come after newer ones of the same channel; subscribe with
-    /// [`Policy::LatestOnly`](crate::pubsub::Policy::LatestOnly) to have waiting ones replaced too. Nobody is told of those
-    /// that are lost. Gives how many subscriptions of this node it reached.
+    /// Publishes what may be lost, for state that the next message replaces (positions, cursors):
+    /// one QUIC datagram to each node that may listen. Older ones never come after newer ones of
+    /// the same channel; subscribe with [`Policy::LatestOnly`](crate::pubsub::Policy::LatestOnly)
+    /// to have waiting ones replaced too. Neither publisher nor subscriber is told of those that
+    /// are lost. Gives how many subscriptions of this node it reached.
     ///
     /// # Errors
     /// When channel and payload have more than [`UNRELIABLE_MAX`](crate::pubsub::UNRELIABLE_MAX) bytes.
@@ -102,8 +103,9 @@ impl Node {
     /// Cost: one round trip between nodes, and another one when this node does not know yet where there is a responder.
     ///
     /// # Errors
-    /// At once when nobody responds, and when the responder's process is known to be gone; and in all other cases of
-    /// [`RequestError`], which says whether somebody may have got the request: [`RequestError::effect_is_none`].
+    /// At once when the channel has no responder, and when the responder's process is known to be
+    /// gone; and in all other cases of [`RequestError`], which says whether a responder may have
+    /// got the request: [`RequestError::effect_is_none`].
     ///
     /// # Cancel safety
     /// A responder may have got the request, or may still get it; its reply is dropped.

@@ -127,7 +127,7 @@ struct Inner {
     history: History,
     phase: watch::Sender<Phase>,
     failure: watch::Sender<Option<String>>,
-    /// Who sees to the state when this node leaves, if anybody does.
+    /// The hook, if any, that takes care of the state when this node leaves.
     succession: OnceLock<Box<dyn Succession>>,
     stalled: stall::Since,
 }
@@ -174,7 +174,8 @@ impl Node {
         }
     }
 
-    /// Waits until the node leaves or cannot go on: from then on nobody should join through it.
+    /// Waits until the node leaves or cannot go on: from then on no other node should join through
+    /// it.
     ///
     /// # Cancel safety
     /// Safe.

@@ -63,7 +63,7 @@ impl Node {
         }
         self.consensus().pass(deadline).await.map_err(|error| {
             let error = self.explain(error);
-            // A read has no effect that anybody could be in doubt about.
+            // A read has no effect that the caller could be in doubt about.
             if matches!(error, Error::Unknown) { Error::TryAgain } else { error }
         })?;
         Ok(self.read_behind_write(requests).await)

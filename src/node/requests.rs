@@ -228,7 +228,7 @@ impl Node {
         let ended = tokio::select! {
             ended = &mut waiting => ended,
             how = &mut interrupt => {
-                // The wait that has just been served has nobody to interrupt.
+                // A wait that has just been served has no task left to interrupt.
                 let _served = interrupt_tx.send(how);
                 waiting.await
             }
@@ -388,7 +388,7 @@ async fn wait(
                 let receipt = receipt.for_reply(&reply);
                 return Ok((reply, receipt));
             }
-            // What its consumer got meanwhile is pending, and nobody would tell it.
+            // What its consumer got meanwhile is pending, and no reply would tell the consumer.
             (Err(consensus::Error::SessionLost), None) if is_consumer => {
                 return Err(consensus::Error::Unknown);
             }

@@ -135,7 +135,7 @@ pub struct ClusterStatus {
     pub id: Label,
     /// Grows each time that the cluster is formed anew from survivors; zero before the node is in it.
     pub epoch: u64,
-    /// Which formation of that name it is; none before the node is in it.
+    /// Which incarnation of that name it is; none before the node is in it.
     pub formation: Option<String>,
     /// Why it was formed anew last, if this node did it since its start.
     pub origin: Option<String>,
@@ -156,7 +156,7 @@ pub struct ClusterStatus {
 pub struct RaftStatus {
     /// What this node is in it.
     pub role: Role,
-    /// Who leads, if anybody does.
+    /// The leader, if there is one.
     #[serde(serialize_with = "maybe_text")]
     pub leader: Option<NodeId>,
     /// The Raft term.
@@ -212,7 +212,7 @@ pub struct PeerStreamStatus {
     pub sent: u64,
     /// How many bytes they had, with all that stands around them.
     pub sent_bytes: u64,
-    /// How many messages were not sent to it because nobody there listens to their channel.
+    /// How many messages were not sent to it because no subscriber there listens to their channel.
     pub withheld: u64,
     /// Of how many channels it has said so.
     pub prunes_held: u64,
@@ -256,7 +256,7 @@ pub struct SubscribersStatus {
     pub lost_slow: u64,
     /// How many they were told that links have lost: one counts for each subscriber.
     pub lost_link: u64,
-    /// How often they were told that links have lost messages that nobody could count.
+    /// How often they were told that links have lost an unknown number of messages.
     pub lost_uncounted: u64,
     /// How many messages were replaced by later ones, for subscriptions that want the latest only.
     pub replaced: u64,

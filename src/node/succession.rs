@@ -16,9 +16,9 @@ use crate::consensus;
 /// Sees to it that the state outlives a node that leaves.
 #[async_trait]
 pub(crate) trait Succession: fmt::Debug + Send + Sync {
-    /// Is called when a leave begins, while the node still serves and others can join through it; more than once when
-    /// [`Node::hand_over`] comes before [`Node::leave`]. Must end in bounded time. Tells whether this is the last node, so that it
-    /// has nobody to say goodbye to.
+    /// Is called when a leave begins, while the node still serves and others can join through it;
+    /// more than once when [`Node::hand_over`] comes before [`Node::leave`]. Must end in bounded
+    /// time. Tells whether this is the last node, so that it has no peer to say goodbye to.
     async fn settle(&self, node: &Node) -> bool;
 
     /// Is called when the node has given away what it could, just before it stops. `is_relieved` tells whether others have taken

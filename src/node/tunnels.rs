@@ -21,8 +21,9 @@ impl Node {
     /// Opens a byte stream to a service of a node, which may be this one. Cost: one round trip.
     ///
     /// # Errors
-    /// [`Error::Refused`] when nobody listens there, or the node runs release 0.2.0. [`Error::Unreachable`] when it is no member, or does
-    /// not answer within 5 s.
+    /// [`Error::Refused`] when the service has no listener there, or the node runs
+    /// release 0.2.0.
+    /// [`Error::Unreachable`] when it is no member, or does not answer within 5 s.
     ///
     /// # Cancel safety
     /// Safe: the other end may see a stream that ends at once.

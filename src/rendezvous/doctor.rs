@@ -33,7 +33,7 @@ pub(crate) const OWN_ADDRESS: &str = "own address";
 pub enum Verdict {
     /// It works.
     Good,
-    /// It works, and somebody should look at it.
+    /// It works, but the operator should look at it.
     Doubtful,
     /// It does not work.
     Bad,
@@ -139,7 +139,7 @@ pub(crate) async fn visit(
     Ok(started)
 }
 
-/// Checks one seed. Gives its formation too, if it has one.
+/// Checks one seed. Gives its incarnation too, if it has one.
 async fn check(transport: &Transport, address: SocketAddr) -> (Vec<Finding>, Option<String>) {
     let about = |verdict, text: String| finding(verdict, format!("{address}: {text}"));
     let reached = match transport.reach(address).await {

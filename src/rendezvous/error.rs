@@ -14,10 +14,12 @@ pub enum Error {
     /// The name is no label. Choose another.
     #[error("name of a cluster: {0}")]
     Name(#[from] ids::Error),
-    /// The folder cannot be used, or another user owns it. Somebody must change that, or name another.
+    /// The folder cannot be used, or another user owns it. The operator must change that, or name
+    /// another.
     #[error("{0}")]
     Folder(#[from] host::Error),
-    /// A file in the folder holds what nobody here wrote. Remove it, once no process of the cluster runs.
+    /// A file in the folder holds data that no process of this cluster wrote. Remove it, once no
+    /// process of the cluster runs.
     #[error("rendezvous folder {}: {what}", folder.display())]
     Foreign {
         /// The folder.
@@ -40,7 +42,7 @@ pub enum Error {
     /// The node does not start.
     #[error("{0}")]
     Node(#[from] node::StartError),
-    /// No port for the node can be had. Somebody must free one, or name another.
+    /// No port for the node can be had. The operator must free one, or name another.
     #[error("{0}")]
     Address(String),
     /// The node could not go on.
@@ -80,7 +82,8 @@ impl Error {
         Self::Unreadable { file: file.to_owned(), cause }
     }
 
-    /// Tells whether somebody must change a name, a key or a folder before another try can succeed.
+    /// Tells whether the operator must change a name, a key or a folder before another try can
+    /// succeed.
     #[must_use]
     pub const fn is_configuration(&self) -> bool {
         match self {

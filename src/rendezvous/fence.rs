@@ -20,7 +20,7 @@ use crate::command::Level;
 const ASIDE: &str = "state.damaged";
 /// What becomes of a file that it has moved there.
 const KEPT_ASIDE: &str = "state.damaged.old";
-/// For whoever finds the folder, which also keeps it from being empty.
+/// A note for a user who finds the folder. It also keeps the folder from being empty.
 const NOTE: &str = "state.damaged/README";
 const NOTE_TEXT: &str = "Nothing is damaged. The state of this cluster needs quorate 0.3.0 or later, and this folder keeps 0.2.0 from starting without it.\n";
 /// Release 0.2.0 says of it: "format version 3, this program reads version 1".

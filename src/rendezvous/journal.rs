@@ -43,7 +43,7 @@ pub(super) struct Journal {
     node: NodeId,
     formation: watch::Receiver<FormationId>,
     open: Mutex<Open>,
-    /// Held by whoever writes a base or removes journals.
+    /// Held by the task that writes a base or removes journals.
     turn: tokio::sync::Mutex<()>,
     /// Wakes the task that renews it.
     changed: Notify,
@@ -62,7 +62,8 @@ struct Open {
     inherited: Option<JournalWriter>,
     /// How many were begun.
     generation: u64,
-    /// The epoch of the state. A node that follows another formation has the state of the earlier one until it gets a snapshot.
+    /// The epoch of the state. A node that follows another incarnation has the state of the earlier
+    /// one until it gets a snapshot.
     epoch: u64,
     /// The index of the last entry that was applied.
     applied: u64,

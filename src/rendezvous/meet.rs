@@ -103,7 +103,8 @@ impl Meeting<'_> {
         Ok(Error::Late { folder, members, waited: self.began.elapsed() })
     }
 
-    /// Joins if there is somebody to join, forms if there is nobody and it is this one's turn; none when neither could be done.
+    /// Joins if there is a member to join, forms a cluster if there is no member and it is this
+    /// process's turn; none when neither could be done.
     async fn attempt(&self) -> Result<Option<Node>, Error> {
         if let Some(_turn) = self.place.turn(Share::Together)? {
             let members = self.members()?;
@@ -192,7 +193,7 @@ impl Meeting<'_> {
             // A member will write it again.
             return Ok(None);
         }
-        // Those who leave are asked where nobody else is.
+        // Leaving members are asked only if there are no others.
         let all_leave = members.values().all(|member| member.leaves);
         let asked = members.values().filter(|member| all_leave || !member.leaves);
         let seeds = asked.map(|member| member.address.to_string()).collect();
@@ -260,7 +261,8 @@ impl Meeting<'_> {
             }
             let members = self.members()?;
             let has_state = node.status().node.state != State::Joining;
-            // Others who came while this one joins are in the same cluster, for nobody forms another one meanwhile.
+            // Others who came while this one joins are in the same cluster, since no process forms
+            // another one meanwhile.
             if members.keys().any(|member| has_state || seeds.contains_key(member)) {
                 dead_since = None;
                 continue;

@@ -72,8 +72,9 @@ pub const FOLDER_VARIABLE: &str = "QUORATE_RENDEZVOUS";
 /// one takes it over if it starts within ten minutes; see [`Options::keep_state`].
 ///
 /// # Errors
-/// When the folder cannot be used or belongs to another user, when `config` contradicts a rendezvous (it names seeds or a
-/// data folder), when a saved state or a journal cannot be read, when the node does not start, or when nobody could be joined within 30 s.
+/// When the folder cannot be used or belongs to another user, when `config` contradicts a
+/// rendezvous (it names seeds or a data folder), when a saved state or a journal cannot be read,
+/// when the node does not start, or when it could join no member within 30 s.
 ///
 /// # Cancel safety
 /// Not safe: a node that was started goes on.

@@ -88,7 +88,8 @@ impl MeetingPlace {
         Ok(self.0.write(SECRET, &format!("{}\n", secret.to_text()))?)
     }
 
-    /// Writes this member's file and the secret, as files that nobody takes for old.
+    /// Writes this member's file and the secret, so that no sweeper of temporary files takes them
+    /// for old.
     pub(super) fn show(
         &self,
         node: NodeId,

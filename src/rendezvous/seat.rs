@@ -64,11 +64,11 @@ enum Part {
     Leaving,
     /// It has left.
     Gone,
-    /// It leaves and nobody stays. Nobody forms a cluster or becomes a member meanwhile.
+    /// It leaves and no member stays. No process forms a cluster or becomes a member meanwhile.
     Last {
         #[expect(dead_code, reason = "it is held, not used")]
         entry_lock: Turn,
-        /// None when somebody was joining for too long.
+        /// None when another process was joining for too long.
         turn: Option<Turn>,
     },
 }

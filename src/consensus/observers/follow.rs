@@ -52,8 +52,9 @@ impl Observers {
         })
     }
 
-    /// Has the leader step into a later term than one that a removed node has voted in: that node refuses whatever comes
-    /// under an earlier vote, and nobody but its own old group would ever have told the leader.
+    /// Has the leader step into a later term than one that a removed node has voted in: that node
+    /// refuses whatever comes under an earlier vote, and only its own old group would ever have
+    /// told the leader.
     pub(crate) async fn outrun(&self, node: NodeId, vote: Vote) -> Answer {
         let own = self.replica.raft().server_metrics().borrow_watched().vote;
         if !self.replica.is_leader()
@@ -210,7 +211,7 @@ async fn follow(
     shared.upstream.begin(attempt.source);
     let end = tokio::select! {
         end = stream.run() => end,
-        // What it sends belongs to a formation that this node has left.
+        // What it sends belongs to an incarnation that this node has left.
         () = shared.replica.links.left(purpose.formation) => End::Over("another formation".to_owned()),
     };
     stream.intake.close().await;

@@ -15,7 +15,7 @@ use crate::consensus::replica::raft::SnapshotMeta;
 use crate::consensus::replica::snapshots::SnapshotData;
 use crate::ids::NodeId;
 
-/// How long a snapshot that nobody is taking is kept for one who comes again.
+/// How long a snapshot that no follower is fetching is kept for one that comes back.
 pub(crate) const HELD_MAX: Duration = Duration::from_secs(30);
 
 /// One follower.

@@ -105,7 +105,7 @@ fn encode(shared: &Observers, from: u64, to: u64) -> Option<(Bytes, u64)> {
     Some((codec::encode(&Supply::Entries(request)), last.index()))
 }
 
-/// Makes frames of what is applied, while anybody follows. Runs until the node is dropped.
+/// Makes frames of what is applied, while this node has a follower. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Observers>) {
     let followers = &shared.followers;
     let mut applied = shared.replica.state.applied();

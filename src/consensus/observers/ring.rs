@@ -27,7 +27,7 @@ struct Frame {
 pub(crate) struct Ring {
     frames: VecDeque<Frame>,
     bytes: usize,
-    /// The index of the last entry that there ever was a frame for; none while nobody is fed.
+    /// The index of the last entry that there ever was a frame for; none while no follower is fed.
     head: Option<u64>,
     /// The term and the leader whose vote the frames bear.
     leader: Option<(u64, NodeId)>,
@@ -151,7 +151,8 @@ mod tests {
         }
         assert_eq!(ring.find(5), Found::Log { until: 7 });
         assert!(matches!(ring.find(8), Found::Frames { next: 11, .. }));
-        // One that is larger than the bound is not kept at all; whoever needs it reads the log.
+        // One that is larger than the bound is not kept at all; a follower that needs it reads the
+        // log.
         ring.push(11, Bytes::from(vec![0; 100]), 35);
         assert_eq!(ring.find(11), Found::Log { until: 11 });
         assert_eq!(ring.head(), Some(11));

@@ -86,7 +86,7 @@ impl Observers {
     /// stand between this one and that voter.
     pub(crate) fn freshness(&self) -> (Duration, u8) {
         if self.replica.is_leader() {
-            // Alone it needs nobody's word; else the last one of a majority counts.
+            // A sole voter needs no other node's answer; else the last one of a majority counts.
             let alone = self.replica.voters().len() <= 1;
             let age = if alone { Some(Duration::ZERO) } else { self.replica.quorum_age() };
             return (age.unwrap_or(Duration::MAX), 0);

@@ -108,7 +108,7 @@ fn rank(me: NodeId, source: NodeId) -> u64 {
     mix(mix(me.as_u64()) ^ source.as_u64())
 }
 
-/// A source as it is when somebody asks it.
+/// A source as it is when a node asks it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Supplier {
     pub(crate) leads: bool,

@@ -35,9 +35,9 @@ struct Inner {
     marks: Marks,
     /// How many chunks of snapshots came since the start.
     chunks: u64,
-    /// The last entry that any source told to be committed, and the formation that it belongs to.
+    /// The last entry that any source told to be committed, and the incarnation that it belongs to.
     furthest: (FormationId, u64),
-    /// Nodes of this formation that gossip or a source told of, and when.
+    /// Nodes of this incarnation that gossip or a source told of, and when.
     known: BTreeMap<NodeId, (Placement, Instant)>,
 }
 
@@ -51,7 +51,8 @@ impl Upstream {
         self.0.lock().source = Some(Source { node: source, since: Instant::now(), told: None });
     }
 
-    /// Notes what the source tells of itself in this formation; `clock` and `applied` are this node's.
+    /// Notes what the source tells of itself in this incarnation; `clock` and `applied` are this
+    /// node's.
     pub(crate) fn tell(
         &self,
         formation: FormationId,
@@ -85,7 +86,7 @@ impl Upstream {
         Some((upstream.since.elapsed(), upstream.told.map(|(_, alive)| alive)))
     }
 
-    /// The nodes of this formation that gossip or a source told of.
+    /// The nodes of this incarnation that gossip or a source told of.
     pub(crate) fn known(&self) -> Vec<NodeId> {
         self.0.lock().known.keys().copied().collect()
     }
@@ -95,7 +96,7 @@ impl Upstream {
         self.0.lock().known.get(&node).map(|(placement, _)| placement.clone())
     }
 
-    /// Learns of nodes of this formation.
+    /// Learns of nodes of this incarnation.
     pub(crate) fn meet(&self, nodes: impl IntoIterator<Item = (NodeId, Placement)>) -> bool {
         let mut inner = self.0.lock();
         let now = Instant::now();
@@ -109,12 +110,12 @@ impl Upstream {
         inner.known.len() > before
     }
 
-    /// Forgets the nodes of a formation that this node has left.
+    /// Forgets the nodes of an incarnation that this node has left.
     pub(crate) fn forget_known(&self) {
         self.0.lock().known.clear();
     }
 
-    /// The last entry of a formation that this node has ever been told to be committed.
+    /// The last entry of an incarnation that this node has ever been told to be committed.
     pub(crate) fn furthest(&self, formation: FormationId) -> u64 {
         let (of, index) = self.0.lock().furthest;
         if of == formation { index } else { 0 }

@@ -67,7 +67,7 @@ impl Acks {
             .map_or(0, |id| id.index())
     }
 
-    /// Forgets what belongs to the log of another formation.
+    /// Forgets what belongs to the log of another incarnation.
     pub(super) fn forget(&self) {
         let mut inner = self.inner.lock();
         inner.matched.clear();

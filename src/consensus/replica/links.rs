@@ -26,7 +26,7 @@ use crate::transport::{Class, Peer, Purpose, TERMS_SINCE, Transport};
 /// The one Raft group there is today.
 const GROUP: GroupId = GroupId(0);
 
-/// The way to the other members, and the formation all of it belongs to.
+/// The way to the other members, and the incarnation all of it belongs to.
 #[derive(Debug)]
 pub(crate) struct Links {
     pub(crate) transport: Transport,
@@ -35,7 +35,7 @@ pub(crate) struct Links {
     pub(crate) acks: Acks,
     pub(crate) peers: Peers,
     formation: watch::Sender<FormationId>,
-    /// Keeps the formation beyond this process.
+    /// Keeps the incarnation beyond this process.
     log: log::LogStore,
     /// Where nodes are reached now, as their own words have it. It beats what the membership says, which stays as it was when
     /// a node comes back under another address.
@@ -149,7 +149,7 @@ impl Links {
         formation.is_some() && formation == self.formation()
     }
 
-    /// Waits until this node is in another formation than `formation`.
+    /// Waits until this node is in another incarnation than `formation`.
     pub(crate) async fn left(&self, formation: FormationId) {
         let mut formations = self.formation.subscribe();
         // The sender lives as long as this.
@@ -169,8 +169,8 @@ impl Links {
         self.call_for(self.purpose(Class::Control), peer, call, deadline).await
     }
 
-    /// Calls a peer about a formation that there may never be. All such calls share one stream: an attempt that comes to nothing
-    /// leaves none behind.
+    /// Calls a peer about an incarnation that may never exist. All such calls share one stream: an
+    /// attempt that comes to nothing leaves none behind.
     pub(crate) async fn call_unformed(
         &self,
         peer: &Peer,

@@ -233,13 +233,13 @@ impl LogStore {
         self.0.disk.as_ref().and_then(LogWriter::failure)
     }
 
-    /// The formation that the log belongs to.
+    /// The incarnation that the log belongs to.
     pub(crate) fn formation(&self) -> FormationId {
         self.0.memory.lock().formation
     }
 
-    /// Tells what this node stands on as a voter or leader: another number after each vote and each change of the members, before
-    /// anybody else can know of it.
+    /// Tells what this node stands on as a voter or leader: another number after each vote and each
+    /// change of the members, before any other node can know of it.
     pub(crate) fn footing(&self) -> u64 {
         self.0.footing.load(Ordering::SeqCst)
     }
@@ -248,12 +248,12 @@ impl LogStore {
         self.0.footing.fetch_add(1, Ordering::SeqCst);
     }
 
-    /// The vote as it was last written: no vote later than this one has been given to anybody.
+    /// The vote as it was last written: this node has given no later vote to any candidate.
     pub(crate) fn vote(&self) -> Option<Vote> {
         self.0.memory.lock().vote
     }
 
-    /// Notes the formation; it is durable together with the first entry or vote in it.
+    /// Notes the incarnation; it is durable together with the first entry or vote in it.
     pub(crate) fn set_formation(&self, formation: FormationId) {
         let mut memory = self.0.memory.lock();
         memory.formation = formation;
@@ -283,8 +283,8 @@ impl LogStore {
         self.write_through(Vec::new()).await
     }
 
-    /// Begins anew behind `upto`, in one step: no entries, all up to there forgotten, this vote, this formation. What the
-    /// entries did must be in a stored snapshot before.
+    /// Begins anew behind `upto`, in one step: no entries, all up to there forgotten, this vote,
+    /// this incarnation. What the entries did must be in a stored snapshot before.
     pub(crate) async fn start_over(
         &self,
         upto: LogId,
@@ -326,7 +326,8 @@ impl LogStore {
         vec![all, purge, Write::Set { slot: VOTE, value: codec::encode(&vote) }]
     }
 
-    /// Takes entries out, piece by piece. Many of them are freed by a thread that nobody waits for, few at once.
+    /// Takes entries out, piece by piece. Many of them are freed by a thread that the caller does
+    /// not wait for, few at once.
     fn take_out(&self, mut take: impl FnMut(&mut MemoryLog<LogEntry>) -> Vec<LogEntry>) {
         let (mut all, mut bytes) = (Vec::new(), 0);
         loop {
@@ -388,7 +389,7 @@ impl LogStore {
         Ok(generation)
     }
 
-    /// Writes without waiting. A failure is told to whoever writes next.
+    /// Writes without waiting. The next write reports a failure.
     async fn write_behind(&self, write: Write<LogEntry>) -> Result<(), io::Error> {
         if let Some(disk) = &self.0.disk {
             if let Some(failure) = disk.failure() {
@@ -469,7 +470,8 @@ impl RaftLogStorage<Types> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         {
-            // In one step: whoever sees the new footing and then looks at the vote must not find the old one.
+            // In one step: a reader that sees the new footing and then looks at the vote must not
+            // find the old one.
             let mut memory = self.0.memory.lock();
             self.move_footing();
             memory.vote = Some(*vote);

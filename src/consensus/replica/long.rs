@@ -17,7 +17,7 @@ use crate::ids::NodeId;
 /// From how many elements on an entry takes long: some milliseconds.
 pub(crate) const LONG: usize = 8192;
 
-/// An entry whose work is done and that nobody has seen yet.
+/// An entry whose work is done and that no client has seen yet.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Ready {
     pub(crate) id: LogId,
@@ -89,7 +89,8 @@ impl Long {
         let _allowed = allowed.wait_for(|allowed| *allowed == Some(id)).await.is_ok();
     }
 
-    /// Notes that an entry is hidden no more. Comes before anybody sees it: a read index is then given only behind it.
+    /// Notes that an entry is hidden no more. Comes before any client sees it: a read index is then
+    /// given only behind it.
     pub(crate) fn reveal(&self, id: LogId) {
         self.ready.send_if_modified(|ready| ready.take_if(|ready| ready.id == id).is_some());
         self.hidden.send_if_modified(|hidden| hidden.take_if(|hidden| *hidden == id).is_some());

@@ -6,7 +6,7 @@
 //! ```text
 //! only says what is committed                        waits for the next entries, which say it too
 //! entries in quick succession, for a spare follower  wait, and go as one request: the others are a majority without it
-//! entries that somebody waits for at the follower    go at once; it commits its own clients' entries itself if the two are a majority
+//! entries that a client waits for at the follower    go at once; it commits its own clients' entries itself if the two are a majority
 //! ```
 
 use std::sync::Arc;
@@ -52,7 +52,7 @@ pub(crate) struct Outbox {
     held: Option<UnsentRequest>,
     /// Changes when a follower is about to wait for what is committed.
     wanted: watch::Receiver<()>,
-    /// The last entry for which somebody may wait at the follower, or at a node that it feeds.
+    /// The last entry for which a client may wait at the follower, or at a node that it feeds.
     awaited: u64,
     /// Up to where the follower knows what is committed.
     told: u64,
@@ -205,13 +205,14 @@ impl Outbox {
         self.state.node_of(*session)
     }
 
-    /// Tells whether somebody may wait until an entry is applied at the follower, or at a node that it feeds. A client's write is
-    /// awaited where it came from, and every voter has a stream of its own.
+    /// Tells whether a client may wait until an entry is applied at the follower, or at a node that
+    /// it feeds. A client's write is awaited where it came from, and every voter has a stream of
+    /// its own.
     fn is_awaited(&self, entry: &LogEntry) -> bool {
         self.origin(entry).is_none_or(|node| node == self.follower || !self.state.votes(node))
     }
 
-    /// Tells whether nobody waits at the follower for what it was sent so far.
+    /// Tells whether no client waits at the follower for what it was sent so far.
     fn nobody_waits(&self) -> bool {
         self.awaited <= self.told
             && !self.wanted.has_changed().unwrap_or(true)

@@ -76,12 +76,13 @@ impl Replica {
         Ticker::new(self.state.followed.subscribe(), self.state.round_trip.subscribe(), period)
     }
 
-    /// Goes into a formation with these settings. The settings of a node that has a log stay.
+    /// Goes into an incarnation with these settings. The settings of a node that has a log stay.
     pub(crate) fn enter(&self, formation: FormationId, settings: Followed) {
         self.enter_from(formation, settings, 0);
     }
 
-    /// The same. A node that waits for a snapshot takes none of this formation that stands before `index`.
+    /// The same. A node that waits for a snapshot takes none of this incarnation that stands before
+    /// `index`.
     pub(crate) fn enter_from(&self, formation: FormationId, settings: Followed, index: u64) {
         if !self.is_formed() {
             self.state.inherit(settings);
@@ -154,12 +155,12 @@ impl Replica {
         self.is_voter(self.node)
     }
 
-    /// Tells whether this node has something of a formation's state, whether or not it votes.
+    /// Tells whether this node has something of an incarnation's state, whether or not it votes.
     pub(crate) fn is_member(&self) -> bool {
         self.links.formation().is_some() && self.state.position().0.is_some()
     }
 
-    /// Tells whether anything of a formation has reached this node's log.
+    /// Tells whether anything of an incarnation has reached this node's log.
     pub(crate) fn is_formed(&self) -> bool {
         self.log.size().0 > 0 || self.state.applied_index() > 0
     }

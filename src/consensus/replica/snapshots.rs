@@ -20,7 +20,8 @@ use crate::storage::{Disk, Error, SnapshotFile, SnapshotWriter};
 pub(crate) enum SnapshotData {
     /// Taken here; shares its data with the state.
     Taken(Arc<Snapshot>),
-    /// Taken once somebody needs it: where no disk keeps it, the log only has to know where it would stand.
+    /// Taken once another node needs it: where no disk keeps it, the log only has to know where it
+    /// would stand.
     Deferred,
     /// In a file here.
     Stored(SnapshotFile),
@@ -64,7 +65,7 @@ type Head = (SnapshotMeta, FormationId);
 pub(crate) struct Saving {
     to: Arc<OnDisk>,
     meta: SnapshotMeta,
-    /// Whether it begins another formation, which takes the place of whatever was before.
+    /// Whether it begins another incarnation, which takes the place of whatever was before.
     begins: bool,
     writer: SnapshotWriter,
 }
@@ -75,7 +76,7 @@ impl Snapshots {
         Self { on_disk: None, log }
     }
 
-    /// Gives also the formation of the snapshot that is there.
+    /// Gives also the incarnation of the snapshot that is there.
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
         stored: Option<SnapshotFile>,
@@ -95,7 +96,7 @@ impl Snapshots {
         Ok((Self { on_disk, log }, formation))
     }
 
-    /// The formation that this node is in.
+    /// The incarnation that this node is in.
     pub(crate) fn formation(&self) -> FormationId {
         self.log.formation()
     }

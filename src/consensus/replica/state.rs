@@ -67,7 +67,7 @@ struct Position {
     membership: StoredMembership,
 }
 
-/// What applying an entry did, before anybody was told.
+/// What applying an entry did, before any client was told.
 #[derive(Debug)]
 struct Done {
     flags: Flags,
@@ -86,7 +86,7 @@ struct Done {
     changes: Option<(Changes, Arc<Entry>)>,
 }
 
-/// The state behind an entry that nobody has seen yet.
+/// The state behind an entry that no client has seen yet.
 #[derive(Debug)]
 pub(super) struct Forked {
     keyspace: Keyspace,
@@ -103,7 +103,8 @@ pub(crate) struct State {
     pub(crate) followed: watch::Sender<Followed>,
     /// The round trip to the furthest voter, which the times in effect allow for.
     pub(crate) round_trip: watch::Sender<Duration>,
-    /// While the keyspace is that of a formation which this node has left: the lowest index of a snapshot that may replace it.
+    /// While the keyspace is that of an incarnation which this node has left: the lowest index of a
+    /// snapshot that may replace it.
     stale: Mutex<Option<u64>>,
     keyspace: RwLock<Keyspace>,
     position: Mutex<Position>,
@@ -176,8 +177,8 @@ impl State {
         Timing::of(&self.followed.borrow().in_effect).over(*self.round_trip.borrow())
     }
 
-    /// Gives the lowest index of the snapshot that this node waits for, while its keyspace is of a formation that it has left. It
-    /// takes no entry and no message of Raft meanwhile.
+    /// Gives the lowest index of the snapshot that this node waits for, while its keyspace is of an
+    /// incarnation that it has left. It takes no entry and no message of Raft meanwhile.
     pub(crate) fn awaited_snapshot(&self) -> Option<u64> {
         *self.stale.lock()
     }

@@ -28,8 +28,8 @@ impl Store {
         Self { node, log: log.clone(), snapshots: Snapshots::in_memory(log) }
     }
 
-    /// Keeps everything on a disk too, and goes on with what is there; `fresh` becomes the node's id if nothing is. Reads the whole
-    /// log: call it where waiting hurts nobody.
+    /// Keeps everything on a disk too, and goes on with what is there; `fresh` becomes the node's
+    /// id if nothing is. Reads the whole log: call it on a thread that may block.
     ///
     /// # Errors
     /// When what is there cannot be read, is damaged or of another version.
@@ -85,7 +85,7 @@ impl Store {
         self.snapshots.is_on_disk()
     }
 
-    /// The formation that the node was in when it stopped, if it was in one.
+    /// The incarnation that the node was in when it stopped, if it was in one.
     #[must_use]
     pub fn formation(&self) -> Option<FormationId> {
         self.log.is_used().then(|| self.log.formation())

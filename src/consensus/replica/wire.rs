@@ -45,9 +45,9 @@ pub(crate) enum Call {
     Open { nonce: u64, node: NodeId, placement: Placement },
     /// I am about to stop, and this is my session: give my vote to others first; end the session at the end.
     Leave { node: NodeId, session: Option<SessionId>, is_end: bool },
-    /// Promise to take part in my first formation and in no other.
+    /// Promise to take part in my bootstrap and in no other.
     Promise { initiator: NodeId, formation: FormationId },
-    /// That formation will not be.
+    /// That incarnation will not be formed.
     Withdraw { formation: FormationId },
     /// I voted for a later term than yours before I was removed; lead in one beyond it.
     Outrun { node: NodeId, vote: Vote },
@@ -55,9 +55,9 @@ pub(crate) enum Call {
     Dead { session: SessionId, is_durable: bool },
     /// The majority is gone, or the leader: what do you have?
     Survey,
-    /// Promise not to go on in this formation, but to follow the next.
+    /// Promise not to go on in this incarnation, but to follow the next.
     Yield { to: NodeId, next: FormationId },
-    /// The cluster goes on under this formation, here.
+    /// The cluster goes on under this incarnation, here.
     Reformed { formation: FormationId, node: NodeId, placement: Placement },
     /// What is the last vote that you gave?
     GivenVote,
@@ -77,7 +77,8 @@ pub(crate) enum Call {
     Found { initiator: NodeId, formation: FormationId, settings: Box<Followed> },
     /// How is your cluster, and which of these nodes can you prove dead? With `call_back`, dial me there first.
     Probe { about: Vec<(NodeId, Placement)>, call_back: Option<SocketAddr> },
-    /// I have left this formation once, and have forgotten my votes. From which index on am I no member of it?
+    /// I have left this incarnation once, and have forgotten my votes. From which index on am I no
+    /// member of it?
     Return { node: NodeId },
     /// All survivors have promised: continue as `next`, if a journal on your machine ends behind this epoch and index.
     Succeed { next: FormationId, beyond: (u64, u64) },
@@ -128,9 +129,10 @@ pub(crate) enum Answer {
         is_promised: bool,
     },
     GivenVote {
-        /// None once the node has promised to follow another formation.
+        /// None once the node has promised to follow another incarnation.
         vote: Option<Vote>,
-        /// For so long the node surely votes for nobody else, unless the one that it voted for calls for it.
+        /// For so long the node surely votes for no other candidate, unless the one that it voted
+        /// for calls for it.
         holds_for: Duration,
     },
     Clock {

@@ -145,10 +145,10 @@ pub struct Installed {
 pub enum Seen {
     /// The process began with what its log held.
     Opened(Box<Opened>),
-    /// The node is in this formation now; [`FormationId::NONE`]: in none.
+    /// The node is in this incarnation now; [`FormationId::NONE`]: in none.
     Formation(FormationId),
-    /// The engine has stopped, and another will take its place: the state may now run ahead of what is committed, as the
-    /// beginning of another formation.
+    /// The engine has stopped, and another will take its place: the state may now run ahead of what
+    /// is committed, as the beginning of another incarnation.
     EngineStopped,
     /// A vote is durable.
     Voted(Ballot),

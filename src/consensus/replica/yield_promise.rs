@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use crate::host::{Evidence, Host};
 use crate::ids::{FormationId, NodeId};
 
-/// How long a promise holds without the new formation.
+/// How long a promise holds without the new incarnation.
 const PROMISE_MAX: Duration = Duration::from_secs(3);
 
 #[derive(Clone, Copy, Debug)]
@@ -26,12 +26,12 @@ struct Promise {
 pub(crate) struct YieldPromise(Mutex<Option<Promise>>);
 
 impl YieldPromise {
-    /// Tells whether this node has promised not to go on in its formation.
+    /// Tells whether this node has promised not to go on in its incarnation.
     pub(crate) fn is_bound(&self) -> bool {
         self.0.lock().is_some()
     }
 
-    /// The formation that this node has promised `to` a node to follow.
+    /// The incarnation that this node has promised `to` a node to follow.
     pub(crate) fn next_of(&self, to: NodeId) -> Option<FormationId> {
         self.0.lock().filter(|promise| promise.to == to).map(|promise| promise.next)
     }
@@ -60,7 +60,7 @@ impl YieldPromise {
         Ok(())
     }
 
-    /// Forgets the promise: the formation it was given in is over.
+    /// Forgets the promise: the incarnation it was given in is over.
     pub(crate) fn forget(&self) {
         *self.0.lock() = None;
     }

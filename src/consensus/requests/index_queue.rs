@@ -21,7 +21,7 @@ impl IndexQueue {
         (Self(queue), inbox)
     }
 
-    /// Has the voters asked though nobody waits.
+    /// Starts a query of the voters though no read waits.
     pub(super) fn renew(&self) {
         // Where many wait, they are asked anyway.
         let _full = self.0.try_send(IndexWaiter(oneshot::channel().0));

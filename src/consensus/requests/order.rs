@@ -90,7 +90,7 @@ impl Requests {
         let entry = Entry { at: self.replica.state.stamp(), action };
         let ahead = self.follow(&mut turn, &entry);
         let written = self.write(entry, None).await;
-        // Whoever gives up before that leaves no fork that has more than the log.
+        // A caller that gives up before that leaves no fork that has more than the log.
         turn.ahead = ahead;
         written
     }

@@ -96,7 +96,8 @@ impl Watch for Patience {
     fn look(&self, instructions: u64) -> Option<Stopped> {
         let mut run = self.0.lock();
         let Some(run) = run.as_mut() else {
-            // The node that had sent it is gone: nobody waits for it, and nobody else would end it.
+            // The node that had sent it is gone: no client waits for it, and no other node would
+            // end it.
             let error = Error::text("ERR the script was given up; it had no effect");
             return Some(Stopped { error, is_late: true });
         };

@@ -8,7 +8,7 @@
 //! ```text
 //! a voter asks, and tells its vote ──► same vote here, and both are a majority ───────────────────────► committed index
 //! while a lease holds (see `lease`) ──────────────────────────────────────────────────────────────────► committed index
-//! anybody else; all who wait share ──► "your last vote?" ──► the other voters ──► a majority of each set ──► committed index
+//! any other node; its reads  share ──► "your last vote?" ──► the other voters ──► a majority of each set ──► committed index
 //! ```
 //!
 //! A read does not wait for a long entry that this leader still hides; see `showing`.
@@ -130,7 +130,7 @@ impl Footing {
 }
 
 impl Requests {
-    /// The last vote that this node gave, as long as it keeps to its formation.
+    /// The last vote that this node gave, as long as it keeps to its incarnation.
     pub(crate) fn given_vote(&self) -> Option<Vote> {
         self.replica.log.vote().filter(|_| !self.replica.yield_promise.is_bound())
     }

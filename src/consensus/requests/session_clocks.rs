@@ -47,7 +47,8 @@ impl SessionClocks {
         let now = Instant::now();
         let open = replica.state.open_sessions();
         let mut inner = self.0.lock();
-        // A new leader has heard nobody yet; one that was stalled itself cannot tell who was silent meanwhile.
+        // A new leader has heard from no session yet; one that was stalled itself cannot tell who
+        // was silent meanwhile.
         let is_fresh = inner.looked.is_none_or(|at| now.duration_since(at) > STALL);
         inner.looked = Some(now);
         if is_fresh {

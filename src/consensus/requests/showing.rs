@@ -116,8 +116,8 @@ impl Requests {
         matches!(answer, Ok(Answer::Done))
     }
 
-    /// How far a node must have applied to have seen what anybody has, if this node leads and `committed` is committed: up to
-    /// there, or up to an entry that this leader still hides.
+    /// How far a node must have applied to have seen what any client has, if this node leads and
+    /// `committed` is committed: up to there, or up to an entry that this leader still hides.
     pub(crate) async fn seen_of(&self, committed: u64) -> Option<u64> {
         let state = &self.replica.state;
         let (mut applied, mut hidden) = (state.applied(), state.long.hidden.subscribe());

@@ -24,7 +24,7 @@ const LOOK: Duration = Duration::from_millis(100);
 const LOOKS_PER_QUESTION: u32 = 100;
 /// How long a voter may take to tell its time.
 const ANSWER_MAX: Duration = Duration::from_millis(200);
-/// How long the entry may take until whoever waits for it goes on without.
+/// How long the entry may take before the caller goes on without it.
 const ENTRY_MAX: Duration = Duration::from_millis(500);
 
 /// The task that looks at the clock while this node leads. Runs until the node is dropped.

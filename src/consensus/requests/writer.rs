@@ -157,7 +157,8 @@ impl Writer {
         is_settled && self.held.is_empty()
     }
 
-    /// Sees to it that there is a session and a way to the present leader, and that nobody waits beyond his deadline.
+    /// Sees to it that there is a session and a way to the present leader, and that no caller waits
+    /// beyond its deadline.
     fn look_after(&mut self) {
         let shared = Arc::clone(&self.shared);
         let pending = &shared.replica.state.pending;

@@ -45,7 +45,8 @@ pub(crate) struct PendingBatch {
     pub(crate) is_on_way: bool,
     /// Whether it may stand in the log of a leader that an earlier way went to.
     pub(crate) is_doubtful: bool,
-    /// What it puts back of a lost session, if it is a batch of this node's own, which nobody waits for.
+    /// What it puts back of a lost session, if it is a batch of this node's own, which no caller
+    /// waits for.
     pub(crate) pieces: Vec<Piece>,
 }
 

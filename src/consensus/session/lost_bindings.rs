@@ -37,7 +37,8 @@ pub(crate) struct LostBindings {
     own: BTreeSet<SessionId>,
     first: Option<SessionId>,
     taken: Vec<Piece>,
-    /// Pieces that were sent in a session that has ended since, by its serial; nobody knows yet whether they were put back.
+    /// Pieces that were sent in a session that has ended since, by its serial; this node does not
+    /// know yet whether they were put back.
     doubtful: Vec<(SessionId, u64, Vec<Piece>)>,
     under_way: usize,
     restored: usize,
@@ -67,8 +68,9 @@ impl LostBindings {
         }
     }
 
-    /// Takes note of the sessions of this process that ended between two states, and of what the later state tells of
-    /// what was sent. In the state of another formation a session of the same number may be of another node.
+    /// Takes note of the sessions of this process that ended between two states, and of what the
+    /// later state tells of what was sent. In the state of another incarnation a session of the
+    /// same number may be of another node.
     pub(crate) fn compare(&mut self, node: NodeId, before: &Keyspace, now: &Keyspace) {
         let open = |session: &SessionId| now.sessions().get(session).filter(|s| s.node == node);
         let ended = |session: &SessionId| open(session).is_none();
@@ -226,7 +228,8 @@ fn is_back(what: &TakenWhat, reply: &Reply) -> bool {
         TakenWhat::Field { .. } | TakenWhat::TimedField { .. } | TakenWhat::Scored { .. } => {
             *reply == Reply::Integer(1)
         }
-        // A member that is there, whoever holds it besides, is held again; a sum is as it was.
+        // A member that is there is held again even if other sessions hold it too; a sum is as it
+        // was.
         TakenWhat::Member { .. } | TakenWhat::Share { .. } | TakenWhat::FieldShare { .. } => {
             matches!(reply, Reply::Integer(_))
         }

@@ -21,7 +21,8 @@ pub enum Notice {
         /// Which.
         session: SessionId,
     },
-    /// Another session is open, and what the lost one had bound is back as far as nobody had taken its place.
+    /// Another session is open, and what the lost one had bound is back except where another write
+    /// had taken its place.
     SessionRenewed {
         /// The one that was lost.
         old: SessionId,
@@ -67,7 +68,7 @@ impl Outbox {
         if self.missed > 0 {
             match self.sender.try_send(Notice::Missed { count: self.missed }) {
                 Ok(()) => self.missed = 0,
-                // Nobody listens any more.
+                // The receiver is gone.
                 Err(TrySendError::Closed(_)) => return,
                 Err(TrySendError::Full(_)) => {}
             }

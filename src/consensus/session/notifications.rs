@@ -35,7 +35,8 @@ pub enum Announcement {
         /// What happened: the notifications of one entry.
         notifications: Vec<Notification>,
     },
-    /// Notifications are missing here: so many, or nobody knows how many, because this node has taken a whole state over.
+    /// Notifications are missing here: so many, or an unknown number, because this node has taken a
+    /// whole state over.
     Lost {
         /// How many.
         count: Option<u64>,
@@ -212,7 +213,7 @@ impl Notifications {
         }
     }
 
-    /// Notes that nobody knows what has happened up to here, if anybody would be told.
+    /// Notes that an unknown number of notifications is lost up to here, if any are enabled.
     pub(crate) fn lose(&self) {
         if self.flags().is_any() {
             self.waiting.lock().lose(None);

@@ -146,7 +146,8 @@ impl Inner {
                 self.blocked.insert(wait, served);
                 self.arrivals.insert(wait, arrival);
             }
-            // A caller that went away needs no answer, but nobody else may be kept from an element by its wait.
+            // A caller that went away needs no answer, but its wait must not keep an element from
+            // another client.
             let is_gone = share.done.is_none_or(|done| done.send(Ok(mine.to_vec())).is_err());
             if let Some(wait) = wait.filter(|_| is_gone) {
                 self.blocked.remove(&wait);
@@ -201,9 +202,9 @@ impl Pending {
         }
     }
 
-    /// Gives up the session, if there is one, and recognises the next by `nonce`. Callers whose batch may have had its
-    /// effect are told that nobody knows; the other batches go on in the next session; waiting clients are told to wait
-    /// again.
+    /// Gives up the session, if there is one, and recognises the next by `nonce`. Callers whose
+    /// batch may have had its effect are told that the outcome is unknown; the other batches go on
+    /// in the next session; waiting clients are told to wait again.
     pub(crate) fn begin_session(&self, nonce: u64) {
         let mut inner = self.inner.lock();
         inner.nonce = nonce;

@@ -8,8 +8,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use tokio::sync::watch;
 
-/// How far this node's state has come, by the indices of the log. They start anew with a node that goes over to another
-/// formation.
+/// How far this node's state has come, by the indices of the log. They start anew with a node that
+/// goes over to another incarnation.
 #[derive(Clone, Debug)]
 pub struct Progress {
     applied: watch::Receiver<u64>,

@@ -44,8 +44,9 @@ struct Registry {
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Receipts(Arc<Registry>);
 
-/// Stands for what a client took off a list by a blocking pop. Until it is confirmed, the cluster holds the elements for this
-/// client. Dropped without that, it gives them back to their list, at the end where they were, and to whoever waits for them.
+/// Stands for what a client took off a list by a blocking pop. Until it is confirmed, the cluster
+/// holds the elements for this client. Dropped without that, it gives them back to their list, at
+/// the end where they were, and to any client that waits for them.
 #[derive(Debug)]
 #[must_use = "without a confirmation the elements go back to their list"]
 pub struct Receipt {
@@ -67,7 +68,7 @@ impl Receipts {
         Receipt { wait, receipts: Some(self.clone()) }
     }
 
-    /// Notes that nobody waits any more.
+    /// Notes that the client no longer waits.
     pub(crate) fn abandon(&self, wait: WaitId) {
         self.0.inner.lock().due.abandoned.push(wait);
         self.0.changed.notify_one();

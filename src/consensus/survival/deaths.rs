@@ -92,7 +92,7 @@ impl Pace {
                 self.alert = Instant::now() + ALERT;
                 sleep(LET_GO).await;
             }
-            // Somebody may have died before his session was open.
+            // A process may have died before its session was open.
             _ = self.sessions.changed() => {}
             // The lock of a new leader must be seen held before it can prove a death.
             () = other_vote(shared, vote) => {}
@@ -134,7 +134,7 @@ async fn end_sessions(shared: Arc<Survival>) {
     let mut renewed = Instant::now();
     loop {
         pace.next(&shared, last_vote, is_anybody_dead).await;
-        // In this order: whoever holds the lock is then the process that won this vote, or a later one.
+        // In this order: the lock's holder is then the process that won this vote, or a later one.
         let (vote, leader) = leadership(&shared);
         if leader.is_some_and(|id| shared.replica.links.host.evidence(id) == Evidence::Alive) {
             led_here = Some(vote);
@@ -204,10 +204,11 @@ fn look(
     dead
 }
 
-/// Has a successor stand for election at once, as if it had been handed over, when the leader that this node votes under is dead: of
-/// the living voters that tell in time the one with most in its log, or else it would not win. Of those that live on this host the first
-/// one sees to it, so that they do not split the votes; where nobody wins, since that one is stopped, all stand when their time has
-/// come. The term and the log decide as in any election.
+/// Has a successor stand for election at once, as if it had been handed over, when the leader that
+/// this node votes under is dead: of the living voters that tell in time the one with most in its
+/// log, or else it would not win. Of those that live on this host the first one sees to it, so that
+/// they do not split the votes; where no candidate wins, since that one is stopped, all stand when
+/// their time has come. The term and the log decide as in any election.
 ///
 /// This election ignores the leader's lease. So a leader with a data folder counts as dead only under `led_here`, the last vote under
 /// which it was seen to hold its lock. It may have won a later one on another host.

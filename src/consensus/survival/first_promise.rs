@@ -28,7 +28,8 @@ struct Promise {
 pub(crate) struct FirstPromise(Mutex<Option<Promise>>);
 
 impl FirstPromise {
-    /// Promises to take part in one formation, unless another has the promise or there is a cluster already.
+    /// Promises to take part in one incarnation, unless another has the promise or there is a
+    /// cluster already.
     pub(crate) fn promise(
         &self,
         replica: &Replica,
@@ -66,7 +67,7 @@ impl FirstPromise {
         Answer::Done
     }
 
-    /// Gives a promise back, unless the formation has reached this node's log.
+    /// Gives a promise back, unless the incarnation has reached this node's log.
     pub(crate) fn withdraw(&self, replica: &Replica, formation: FormationId) -> Answer {
         let mut promise = self.0.lock();
         let is_held = promise.is_some_and(|held| held.formation == formation);
@@ -78,7 +79,7 @@ impl FirstPromise {
         Answer::Done
     }
 
-    /// Forgets the promise: the formation it was given for is over.
+    /// Forgets the promise: the incarnation it was given for is over.
     pub(crate) fn forget(&self) {
         *self.0.lock() = None;
     }

@@ -16,13 +16,13 @@ use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 
-/// How long one call of a formation may take.
+/// How long one call of a bootstrap may take.
 const CALL_MAX: Duration = Duration::from_secs(2);
 
 /// How many members are asked for the settings of their cluster at once.
 const ASKED_MAX: usize = 16;
 
-/// What a first formation waits for, and how many of those vote; the others follow.
+/// What a bootstrap waits for, and how many of those vote; the others follow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Expect {
     /// How many nodes must be there.
@@ -76,8 +76,8 @@ pub(crate) async fn begin_with(
     Ok(())
 }
 
-/// Founds a cluster in which this node votes alone at first, if all `others` promise. It begins with the state of a formation that
-/// this node has left, or else with what `stored` gives.
+/// Founds a cluster in which this node votes alone at first, if all `others` promise. It begins
+/// with the state of an incarnation that this node has left, or else with what `stored` gives.
 pub(crate) async fn found(
     shared: &Survival,
     others: &[Candidate],
@@ -111,7 +111,7 @@ pub struct Candidate {
     pub node: NodeId,
     /// Where it is reached.
     pub placement: Placement,
-    /// The formation it is in, if it is in one.
+    /// The incarnation it is in, if it is in one.
     pub formation: Option<FormationId>,
     /// Whether it waits, as this one may, for enough others to form the first cluster. Who does not, joins later.
     pub is_forming: bool,
@@ -160,9 +160,10 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
 
 /// Asks the voters of a bootstrap that has stalled for their promises again.
 ///
-/// A promise is not on disk, and it expires. A voter that has lost it refuses to vote, and gossip names only formations that have applied
-/// an entry. A bare majority could form beside a cluster of the others. So all voters and the expected number of nodes must be there,
-/// and a probe must find every node free. The probe reserves nothing.
+/// A promise is not on disk, and it expires. A voter that has lost it refuses to vote, and gossip
+/// names only incarnations that have applied an entry. A bare majority could form beside a cluster
+/// of the others. So all voters and the expected number of nodes must be there, and a probe must
+/// find every node free. The probe reserves nothing.
 async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect) {
     let replica = &shared.replica;
     if shared.first_promise.holder().is_some() || others.len() + 1 < expect.nodes {
@@ -190,13 +191,15 @@ async fn renew_promises(shared: &Survival, others: &[Candidate], expect: Expect)
     join_all(voters.iter().map(ask)).await;
 }
 
-/// Tells whether this node may enter a formation. There is no way back to an older epoch, or to a formation that it has left.
+/// Tells whether this node may enter an incarnation. There is no way back to an older epoch, or to
+/// an incarnation that it has left.
 pub(crate) fn is_open(shared: &Survival, formation: FormationId) -> bool {
     let own = shared.replica.links.formation();
     formation == own || !own.succeeds(formation) && !shared.splits.has_left(formation)
 }
 
-/// Asks all `others` for their promise. Gives the formation if none refuses, and the `needed` ones have all answered.
+/// Asks all `others` for their promise. Gives the incarnation if none refuses, and the `needed`
+/// ones have all answered.
 async fn gather_promises(
     shared: &Survival,
     others: &[Candidate],
@@ -235,7 +238,7 @@ async fn gather_promises(
     None
 }
 
-/// Takes the formation of a cluster that there is, so that this node follows it; see `follow`.
+/// Takes the incarnation of a cluster that there is, so that this node follows it; see `follow`.
 async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
     // `split` sees to a node that has a log.
     if shared.replica.is_formed() || shared.replica.links.is_formation(formation) {
@@ -258,7 +261,7 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
     }
 }
 
-/// Lets `follow` know who else is in this node's formation.
+/// Lets `follow` know who else is in this node's incarnation.
 fn meet(shared: &Survival, others: &[Candidate]) {
     let own = shared.replica.links.formation();
     let same = others.iter().filter(|other| own.is_some() && other.formation == Some(own));

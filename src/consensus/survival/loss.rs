@@ -126,7 +126,7 @@ impl MajorityLoss {
         self.0.lock().silence.look(is_led, noticed)
     }
 
-    /// Begins anew in another formation.
+    /// Begins anew in another incarnation.
     pub(crate) fn done(&self, origin: Option<String>) {
         *self.0.lock() = Inner { origin, ..Inner::default() };
     }

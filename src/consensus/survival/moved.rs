@@ -19,7 +19,8 @@ const LOOK: Duration = Duration::from_millis(500);
 /// How long a node may take to answer.
 const ANSWER_MAX: Duration = Duration::from_millis(300);
 
-/// Makes the locks of moved nodes void, so that nobody on this host takes them for dead. Runs until the node is dropped.
+/// Makes the locks of moved nodes void, so that no process on this host takes them for dead. Runs
+/// until the node is dropped.
 pub(super) async fn run(shared: &Survival) {
     let mut has_warned = false;
     loop {

@@ -24,12 +24,12 @@ pub(crate) const ABOUT_MAX: usize = 256;
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Report {
-    /// The formation of which it has a state.
+    /// The incarnation of which it has a state.
     pub(crate) formation: Option<FormationId>,
-    /// The formation that it has promised or joined, while it has no state of it.
+    /// The incarnation that it has promised or joined, while it has no state of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) entering: Option<FormationId>,
-    /// The last formations that it has left.
+    /// The last incarnations that it has left.
     pub(crate) left: Vec<FormationId>,
     /// Its leader, if a quorum follows that one.
     pub(crate) leader: Option<(NodeId, Placement)>,

@@ -35,7 +35,7 @@ pub(crate) enum Basis {
 }
 
 impl Survival {
-    /// Goes on as a cluster of this node alone, in another formation.
+    /// Goes on as a cluster of this node alone, in another incarnation.
     pub(crate) async fn rebase(&self, basis: Basis, formation: FormationId) -> Result<(), Error> {
         let change = async || {
             let term = self.stop_engine().await;
@@ -48,8 +48,9 @@ impl Survival {
         Ok(())
     }
 
-    /// Goes on so without the other one of two voters, which lives and does not answer. Tells whether it does: not if the other
-    /// was faster, or somebody else votes too. See `takeover` for why this is sound.
+    /// Goes on so without the other one of two voters, which lives and does not answer. Tells
+    /// whether it does: not if the other was faster, or a third node votes too. See `takeover` for
+    /// why this is sound.
     pub(crate) async fn take_over(
         &self,
         other: NodeId,
@@ -57,7 +58,7 @@ impl Survival {
     ) -> Result<bool, Error> {
         let mut is_taken = false;
         let change = async || {
-            // From here on nothing can be decided in the old formation.
+            // From here on nothing can be decided in the old incarnation.
             let term = self.stop_engine().await;
             // The other may lead, and answer reads on a lease that this node has just promised.
             tokio::time::sleep_until(self.replica.gate.close()).await;
@@ -132,7 +133,8 @@ impl Survival {
         let _lost = self.replica.raft().trigger().elect(false).await;
     }
 
-    /// Begins the log of another formation behind all that this node has, and votes alone in it. There is no engine.
+    /// Begins the log of another incarnation behind all that this node has, and votes alone in it.
+    /// There is no engine.
     async fn begin_anew(
         &self,
         term: u64,
@@ -144,7 +146,7 @@ impl Survival {
                 self.apply_rest().await?;
                 self.replica.state.position().0
             }
-            // The rest of the log is dropped, so nobody may hear that it took effect.
+            // The rest of the log is dropped, so no client may hear that it took effect.
             Basis::Given { last, keyspace } => {
                 self.replica.state.forget_position();
                 let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
@@ -167,7 +169,8 @@ impl Survival {
         Ok(())
     }
 
-    /// Forgets what this node has and waits to be told the state of another formation. What it had stays readable until then.
+    /// Forgets what this node has and waits to be told the state of another incarnation. What it
+    /// had stays readable until then.
     pub(crate) async fn abandon(&self, formation: FormationId) -> Result<(), Error> {
         let change = async || {
             self.stop_engine().await;
@@ -213,8 +216,8 @@ impl Survival {
         self.first_promise.forget();
     }
 
-    /// Changes what the engine stands on while there is none, and starts the next. Does nothing if that is not due any more in
-    /// the formation that this node is in when its turn has come.
+    /// Changes what the engine stands on while there is none, and starts the next. Does nothing if
+    /// that is not due any more in the incarnation that this node is in when its turn has come.
     async fn replace(
         &self,
         is_due: impl FnOnce(FormationId) -> bool,

@@ -24,7 +24,8 @@ use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId};
 use crate::time::beat;
 
-/// How often a cluster is looked at that has a leader with a quorum, unless somebody dies. A node without a cluster looks as often.
+/// How often a cluster is looked at that has a leader with a quorum, unless a process dies. A node
+/// without a cluster looks as often.
 const CALM: Duration = Duration::from_millis(100);
 
 /// How long a node may take to continue with a journal, before it is asked again.
@@ -118,7 +119,8 @@ async fn step(shared: &Arc<Survival>) {
     }
 }
 
-/// The formation that this node has asked the others to follow, or a new one if that does not fit what it knows now.
+/// The incarnation that this node has asked the others to follow, or a new one if that does not fit
+/// what it knows now.
 fn next_of(shared: &Survival, view: &View, before: FormationId) -> FormationId {
     let branches = view.is_in_doubt();
     let fits = |held: &FormationId| held.follows(before) && held.succeeds(before) != branches;
@@ -181,7 +183,7 @@ async fn is_newest_here(shared: &Survival, view: &View, before: FormationId) -> 
     let is_silent = |node| !shared.proofs.answers().contains_key(&node);
     if told.is_some_and(|node| shared.proofs.is_dead(node) || view.is_overdue() && is_silent(node))
     {
-        // The formation that it was given may exist, so this node must take another.
+        // The incarnation that it was given may exist, so this node must take another.
         *shared.proofs.successor.lock() = None;
         told.into_iter().for_each(|node| shared.proofs.forget_journal(node));
         shared.replica.yield_promise.forget();

@@ -40,7 +40,8 @@ pub(crate) fn reformed_here(shared: &Arc<Survival>, next: FormationId, origin: S
     tell_reformed(shared, next);
 }
 
-/// Tells everybody who may live that the cluster goes on under `next`. Gossip tells them too, only later.
+/// Tells all nodes that may be alive that the cluster goes on under `next`. Gossip tells them too,
+/// only later.
 fn tell_reformed(shared: &Arc<Survival>, next: FormationId) {
     let sessions = shared.replica.state.sessions().borrow().clone();
     let is_dead = |id| matches!(shared.replica.links.host.evidence(id), Evidence::Dead { .. });
@@ -55,7 +56,7 @@ fn tell_reformed(shared: &Arc<Survival>, next: FormationId) {
         let call = Call::Reformed { formation: next, node, placement };
         tokio::spawn(async move {
             let peer = shared.replica.links.peer(other, &its);
-            // Whoever misses it learns it by gossip.
+            // A node that misses it learns it by gossip.
             let _answer = shared.replica.links.call(&peer, &call, shared.call_max()).await;
         });
     }
@@ -84,8 +85,8 @@ pub(crate) fn reformed(
     Answer::Done
 }
 
-/// Leaves the old formation for one that followed it. A node that keeps its data on disk stops instead: somebody must decide
-/// what becomes of them.
+/// Leaves the old incarnation for one that followed it. A node that keeps its data on disk stops
+/// instead: an operator must decide what becomes of the data.
 pub(crate) async fn follow(shared: &Survival, next: FormationId) {
     let before = shared.replica.links.formation();
     if !next.follows(before) || shared.splits.has_left(next) {
@@ -141,9 +142,9 @@ pub(crate) async fn succeed(
 /// What was done at an operator's word.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// The formation that was.
+    /// The previous incarnation.
     pub before: FormationId,
-    /// The formation that is.
+    /// The current incarnation.
     pub formation: FormationId,
     /// The last log entry that this node had, committed or not; everything up to it is kept.
     pub last: u64,

@@ -59,13 +59,14 @@ impl Survival {
         FormationId::founded(self.replica.clock.now().as_millis(), self.replica.draw())
     }
 
-    /// Tells whether this node has applied the opening of its own session in its formation.
+    /// Tells whether this node has applied the opening of its own session in its incarnation.
     pub(crate) fn is_current(&self) -> bool {
         let own = self.replica.state.pending.session();
         self.replica.is_member() && own.is_some_and(|own| self.replica.state.is_open(own))
     }
 
-    /// Notes that this node has come into another formation, and why that was formed if this node did it.
+    /// Notes that this node has come into another incarnation, and why that was formed if this node
+    /// did it.
     pub(crate) fn begin_anew_as(&self, origin: Option<String>) {
         self.loss.done(origin);
         self.proofs.forget_answers();

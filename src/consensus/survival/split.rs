@@ -23,16 +23,17 @@ use crate::consensus::requests::read_index;
 use crate::ids::{Branch, FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
 
-/// How many formations are looked at, and how many that this node has left are remembered.
+/// How many incarnations are looked at, and how many that this node has left are remembered.
 const MET_MAX: usize = 16;
 const LEFT_MAX: usize = 1024;
-/// A node follows the successor of its formation once it has had no leader for so many times the longest election.
+/// A node follows the successor of its incarnation once it has had no leader for so many times the
+/// longest election.
 const UNLED_ELECTIONS: u32 = 4;
-/// How often another formation is probed.
+/// How often another incarnation is probed.
 const LOOK: Duration = Duration::from_millis(500);
 /// For how long it must have served before a node yields to it. Gossip tells both sides of each other meanwhile.
 const SHORT: Duration = Duration::from_secs(1);
-/// The same where the node's own formation may be about to serve again, or to end.
+/// The same where the node's own incarnation may be about to serve again, or to end.
 const LONG: Duration = Duration::from_secs(5);
 /// How long a leader may take to let a node return.
 const RETURN_MAX: Duration = Duration::from_secs(2);
@@ -45,7 +46,7 @@ pub(crate) struct Fork {
     revision: u64,
 }
 
-/// The state of a formation that this node has left for another cluster.
+/// The state of an incarnation that this node has left for another cluster.
 #[derive(Debug)]
 pub(crate) struct Brought {
     pub(crate) formation: FormationId,
@@ -71,7 +72,7 @@ fn patience(own: Side, is_led: bool, other: Side) -> Option<Duration> {
     Some(if is_higher && !other.formation.succeeds(own.formation) { SHORT } else { LONG })
 }
 
-/// Another formation that living nodes are in.
+/// Another incarnation that living nodes are in.
 #[derive(Debug)]
 struct Met {
     since: Instant,
@@ -136,7 +137,7 @@ impl Splits {
         inner.unled.get_or_insert_with(Instant::now).elapsed()
     }
 
-    /// Notes which other formations there are. Gives those that are to be probed now.
+    /// Notes which other incarnations there are. Gives those that are to be probed now.
     fn due(&self, seen: &BTreeMap<FormationId, Vec<&Candidate>>) -> Vec<FormationId> {
         let (mut inner, now) = (self.0.lock(), Instant::now());
         inner.met.retain(|formation, _| seen.contains_key(formation));
@@ -154,7 +155,8 @@ impl Splits {
         due
     }
 
-    /// Notes what a probe has found. Gives for how long this node could have yielded to the formation.
+    /// Notes what a probe has found. Gives for how long this node could have yielded to the
+    /// incarnation.
     fn note(&self, formation: FormationId, report: Option<&Report>, may_yield: bool) -> Duration {
         let mut inner = self.0.lock();
         let Some(met) = inner.met.get_mut(&formation) else { return Duration::ZERO };
@@ -177,7 +179,7 @@ impl Survival {
             || self.living.lock().iter().any(pins)
     }
 
-    /// Notes the beginning of a branch, if the step from this node's formation to `next` is one.
+    /// Notes the beginning of a branch, if the step from this node's incarnation to `next` is one.
     pub(super) fn note_fork(&self, next: FormationId) {
         let parent = self.replica.links.formation().branch();
         if parent != next.branch() && self.replica.is_member() {
@@ -228,7 +230,7 @@ impl Survival {
     }
 }
 
-/// Looks at the formations of others, and follows one or yields to it when that is due.
+/// Looks at the incarnations of others, and follows one or yields to it when that is due.
 pub(crate) async fn meet(shared: &Survival, others: &[Candidate]) {
     let (own, is_formed) = (shared.replica.links.formation(), shared.replica.is_formed());
     let is_adrift = !is_formed && others.iter().all(|other| other.formation != Some(own));
@@ -263,14 +265,14 @@ pub(crate) async fn meet(shared: &Survival, others: &[Candidate]) {
     }
 }
 
-/// Probes another formation, and yields to it when that is due. Tells whether this node did.
+/// Probes another incarnation, and yields to it when that is due. Tells whether this node did.
 async fn consider(shared: &Survival, formation: FormationId, members: &[&Candidate]) -> bool {
     let own = Side { formation: shared.replica.links.formation(), is_pinned: shared.is_pinned() };
     let found = leader_of(shared, formation, members).await;
     let wait = found.as_ref().and_then(|(.., report)| {
         let other = Side { formation, is_pinned: report.is_pinned };
         let wait = patience(own, shared.replica.is_member() && shared.observers.is_led(), other)?;
-        // A node without a session has served nobody.
+        // A node without a session has served no client.
         Some(if shared.is_current() { wait } else { SHORT })
     });
     let report = found.as_ref().map(|(.., report)| report);
@@ -300,7 +302,7 @@ async fn consider(shared: &Survival, formation: FormationId, members: &[&Candida
     true
 }
 
-/// Finds the leader of another formation, and gives its own report.
+/// Finds the leader of another incarnation, and gives its own report.
 async fn leader_of(
     shared: &Survival,
     formation: FormationId,

@@ -27,7 +27,7 @@ impl Survival {
         CALL_MAX + furthest.unwrap_or_default() * 2
     }
 
-    /// Looks at everybody.
+    /// Looks at every known node.
     pub(crate) async fn view(&self) -> View {
         let membership = self.replica.membership();
         let configurations = membership.membership().get_joint_config().clone();

@@ -52,7 +52,7 @@ pub(crate) async fn take_over(shared: &Arc<Survival>, other: NodeId) {
     }
 }
 
-/// Follows the one that went on alone, once it answers as a member of the next formation.
+/// Follows the one that went on alone, once it answers as a member of the next incarnation.
 pub(crate) async fn follow(shared: &Arc<Survival>, claim: Claim) {
     let Some(placement) = shared.observers.placement_of(claim.by) else {
         return;

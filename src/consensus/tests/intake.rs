@@ -109,7 +109,8 @@ async fn what_others_may_have_committed_stays_until_a_snapshot_has_it() {
     shared.replica.log.stand().call(Arc::clone(&witness) as Arc<dyn Witness>);
     let mut begun = None;
     let mut intake = Intake::new(&shared.replica, &mut begun);
-    // The last three are of a leader that nobody followed any more; it could not know what is committed.
+    // The last three are of a leader that no node followed any more; it could not know what is
+    // committed.
     let ids: Vec<(u64, u64)> = (0..8).map(|index| (3, index)).collect();
     let ids = [ids, vec![(4, 8), (4, 9), (4, 10)]].concat();
     let entries =

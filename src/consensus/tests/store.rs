@@ -75,7 +75,8 @@ fn open(disk: &SimDisk) -> Result<Store, Error> {
     Store::open(Arc::new(disk.clone()), NodeId::from_random(9))
 }
 
-/// A disk with a formation, a vote in term 3 and ten entries, and a snapshot of the first eight as of `formation`.
+/// A disk with an incarnation, a vote in term 3 and ten entries, and a snapshot of the first eight
+/// as of `formation`.
 async fn used(first: FormationId, formation: FormationId) -> SimDisk {
     let disk = SimDisk::new();
     let mut store = open(&disk).unwrap();

@@ -33,7 +33,7 @@ async fn of_two_that_are_cut_apart_one_goes_on_and_the_other_follows_with_what_i
         let (ahead, left) = part(&world, &nodes).await;
         assert_eq!(write(ahead, "after", "v").await, Ok(vec![Reply::Integer(1)]));
         assert!(cut.elapsed() < Duration::from_secs(3), "{:?}", cut.elapsed());
-        // Under way while nobody can take it: done once, or nobody knows.
+        // Sent while no leader can take it: it is applied once, or its outcome is unknown.
         let late = nodes[writer].consensus.clone();
         let late = tokio::spawn(async move { late.submit(vec![hset("late", "v")]).await });
         tokio::time::sleep(Duration::from_secs(5)).await;
@@ -147,7 +147,7 @@ async fn who_is_too_late_or_may_have_lost_its_vote_goes_on_as_before() {
     assert_eq!(leader.take_over(other.replica.node, before.next(7)).await, Ok(false));
     assert_eq!(leader.replica.links.host.claim_over(before).unwrap(), None);
     assert!(!changing.await.unwrap(), "its engine has stopped");
-    // Somebody else has claimed it already.
+    // The leader has claimed it already.
     assert!(leader.replica.links.host.claim(before, before.next(8), leader.replica.node).unwrap());
     assert_eq!(other.take_over(leader.replica.node, before.next(9)).await, Ok(false));
     leader.replica.links.host.settle(before);

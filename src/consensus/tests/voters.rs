@@ -187,8 +187,8 @@ async fn a_dead_voter_without_a_spare_keeps_its_vote() {
     assert!(decision.text.contains("2 of 3 voters answer"), "{decision:?}");
 }
 
-/// Kills the leader of three voters and a spare in the middle of a change, while nobody looks after the votes. Gives who is to
-/// lose its vote by the change.
+/// Kills the leader of three voters and a spare in the middle of a change, while no node looks
+/// after the votes. Gives who is to lose its vote by the change.
 async fn die_in_a_change() -> (Fleet, NodeId) {
     let mut fleet = Fleet::with(3, &["", "", "", ""]).await;
     fleet.nodes.iter().for_each(|node| node.consensus.shared.voters.memory.rest());

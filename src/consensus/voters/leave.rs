@@ -26,7 +26,7 @@ const HAND_OVER_MAX: Limit = Limit { millis: 1_500, round_trips: 25 };
 const GOODBYE_MAX: Limit = Limit { millis: 1_000, round_trips: 10 };
 /// How long a leader works on letting one go before it says that it has not.
 const LET_GO_MAX: Limit = Limit { millis: 1_200, round_trips: 5 };
-/// How long a leader that leaves waits for somebody to hand over to, while there is nobody.
+/// How long a leader that leaves waits for a node to hand over to, while there is none.
 const NOBODY_MAX: Limit = Limit { millis: 200, round_trips: 5 };
 /// How often is looked again where nothing tells of a change.
 const LOOK: Duration = Duration::from_millis(10);
@@ -111,8 +111,8 @@ pub(crate) async fn outlast(shared: &Voters, most: Duration) {
     }
 }
 
-/// Leaves the group: hands over if that was not done before, and ends the session. Comes back in bounded time, whether
-/// or not anybody has answered.
+/// Leaves the group: hands over if that was not done before, and ends the session. Comes back in
+/// bounded time, whether or not any node has answered.
 pub(crate) async fn leave(shared: &Arc<Voters>) {
     shared.replica.state.pending.retire();
     hand_over(shared).await;
@@ -128,7 +128,7 @@ pub(crate) async fn leave(shared: &Arc<Voters>) {
         return;
     };
     if shared.replica.is_leader() {
-        // Nobody took over. What the session holds ends with it, in case anybody comes later.
+        // No node took over. What the session holds ends with it, in case a node joins later.
         let ended = shared.requests.propose(Action::Expire { session });
         let _ended = timeout(goodbye_max / 4, ended).await.is_ok();
         return;
@@ -161,14 +161,15 @@ async fn tell(shared: &Voters) {
     futures_util::future::join_all(others.map(tell)).await;
 }
 
-/// For how long a leader has seen nobody who could take over.
+/// For how long a leader has seen no node that could take over.
 #[derive(Default)]
 struct Nobody {
     since: Option<Instant>,
 }
 
 impl Nobody {
-    /// Tells whether nobody has been there for so long that nobody will be. Is to be asked again and again.
+    /// Tells whether a successor has been missing for so long that none will come. Is to be asked
+    /// again and again.
     fn takes_over(&mut self, shared: &Voters) -> bool {
         if shared.plan().is_none_or(|plan| plan.step != Step::Rest) {
             self.since = None;

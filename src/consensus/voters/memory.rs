@@ -67,7 +67,7 @@ pub(crate) struct VoterMemory {
     /// The nodes that are known to be gone by the word of others.
     gone: Mutex<BTreeSet<NodeId>>,
     pub(crate) wake: Notify,
-    /// Set where somebody else moves the votes.
+    /// Set where a test moves the votes itself.
     is_resting: AtomicBool,
 }
 
@@ -77,7 +77,7 @@ impl VoterMemory {
         self.inner.lock()
     }
 
-    /// Tells whether somebody else moves the votes.
+    /// Tells whether a test moves the votes itself.
     pub(crate) fn is_resting(&self) -> bool {
         self.is_resting.load(Ordering::SeqCst)
     }
@@ -108,7 +108,7 @@ impl VoterMemory {
         self.wake.notify_one();
     }
 
-    /// Leaves the votes to somebody else.
+    /// Leaves the votes to the test.
     #[cfg(test)]
     pub(crate) fn rest(&self) {
         self.is_resting.store(true, Ordering::SeqCst);

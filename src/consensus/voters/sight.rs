@@ -71,7 +71,7 @@ fn view(
     for (id, node) in &mut nodes {
         let heard = metrics.heartbeat.as_ref().and_then(|all| all.get(id)?.as_ref());
         let heard = heard.map(|heard| heard.elapsed());
-        // A voter must answer as a voter; of anybody else, the session is a sign of life too.
+        // A voter must answer as a voter; for any other node, the session is a sign of life too.
         let is_voter = membership.get_node(id).is_some() && !learners.contains(id);
         let renewed = node.session.filter(|_| !is_voter);
         let renewed = renewed.and_then(|session| shared.requests.session_clocks.heard(session));
@@ -178,7 +178,7 @@ fn neighbours(
     membership.voter_ids().filter(is_here).collect()
 }
 
-/// Everybody in the group or with a session, and where.
+/// Every node in the group or with a session, and where it is.
 fn standings(membership: &Membership, sessions: &SessionPeers) -> BTreeMap<NodeId, Standing> {
     let mut nodes: BTreeMap<NodeId, Standing> = BTreeMap::new();
     for (node, placement) in membership.nodes() {

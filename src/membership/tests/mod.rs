@@ -9,7 +9,7 @@ use tokio::time::timeout;
 
 use super::*;
 
-/// Delivers messages after a millisecond to whoever is at an address.
+/// Delivers messages after a millisecond to whichever node is at an address.
 #[derive(Clone, Default)]
 struct Network(Arc<Mutex<Wires>>);
 

@@ -6,7 +6,7 @@ use std::fmt;
 
 use crate::command::settings::Mistake;
 
-/// A configuration that cannot be used. Give up: somebody must change it.
+/// A configuration that cannot be used. Give up: the operator must change it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// Not TOML, an unknown key, or a value of another kind.

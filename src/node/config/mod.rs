@@ -149,8 +149,8 @@ impl<R, H> File<R, H> {
         (config, resp, http)
     }
 
-    /// Gives what proves that this node belongs to the cluster, from the files that the keys name. Without any, a secret of
-    /// `random` bytes, which nobody else has.
+    /// Gives what proves that this node belongs to the cluster, from the files that the keys name.
+    /// Without any, a secret of `random` bytes, which no other node has.
     ///
     /// # Errors
     /// When a file cannot be read or holds no secret; the text names the file.

@@ -17,7 +17,7 @@ const LUA_MIN: ByteSize = ByteSize::mib(1);
 const LABEL_MAX: usize = 255;
 const LABEL_FORM: &str = "at most 255 bytes without control characters";
 
-/// The most nodes that a first formation may wait for.
+/// The most nodes that a bootstrap may wait for.
 const NODES_MAX: u16 = 128;
 
 /// The most patterns of `[[bind]]`: each write is held against all of them.

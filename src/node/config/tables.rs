@@ -24,8 +24,8 @@ use crate::transport::Secret;
 pub struct ClusterConfig {
     /// The name of the cluster. Nodes of clusters with different names refuse each other. Default `quorate`.
     pub id: Label,
-    /// The file with the secret that all nodes share, as `quorate keygen` writes it. Default none: a random secret is
-    /// drawn at start, and nobody can join.
+    /// The file with the secret that all nodes share, as `quorate keygen` writes it. Default none:
+    /// a random secret is drawn at start, and no other node can join.
     pub secret_file: Option<PathBuf>,
     /// The secret itself, where a program hands it in and no file shall hold it. Not a key of the file.
     #[serde(skip)]
@@ -34,8 +34,9 @@ pub struct ClusterConfig {
     pub secret_file_previous: Option<PathBuf>,
     /// A file with users of the Redis port, in the format of Redis' `aclfile`. They hold for the whole cluster. Default none.
     pub users_file: Option<PathBuf>,
-    /// How many nodes the first formation waits for. Default 1: a node without seeds founds a cluster, a node with seeds joins one.
-    /// With 0, as a URL sets it, a node founds one when none of its seeds has one. Raised: nothing is served until that many have met.
+    /// How many nodes the bootstrap waits for. Default 1: a node without seeds founds a cluster, a
+    /// node with seeds joins one. With 0, as a URL sets it, a node founds one when none of its
+    /// seeds has one. Raised: nothing is served until that many have met.
     pub bootstrap_expect: u16,
     /// Whether this node only joins, and never founds a cluster. Default false.
     pub join_only: bool,

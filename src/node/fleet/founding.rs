@@ -34,7 +34,7 @@ const TURN_MAX: Duration = Duration::from_secs(15);
 /// How a node comes into its first cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::node) enum BootstrapMode {
-    /// It founds one at once: nobody can know its address.
+    /// It founds one at once: no other node can know its address.
     Alone,
     /// It founds one unless it finds one.
     Any,
@@ -181,7 +181,7 @@ impl Seeker<'_> {
         is_overdue || others.iter().all(|other| rank(other.node) < rank(self.node.0.id))
     }
 
-    /// Tells the others which formation this node is in.
+    /// Tells the others which incarnation this node is in.
     async fn announce(&mut self) {
         let (node, formation) = (self.node, self.node.0.consensus.formation());
         if formation.is_some() {

@@ -27,8 +27,8 @@ fn name(sessions: &SessionPeers, owner: Owner) -> String {
 }
 
 impl Node {
-    /// Tells how many parts of a key (itself, its fields or its members) go with which process, by the names of the nodes. Empty when
-    /// the key stays whoever ends.
+    /// Tells how many parts of a key (itself, its fields or its members) go with which process, by
+    /// the names of the nodes. Empty when the key stays no matter which process ends.
     #[must_use]
     #[doc(hidden)]
     pub fn owners_of_key(&self, database: u8, key: &[u8]) -> BTreeMap<String, usize> {

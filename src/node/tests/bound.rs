@@ -149,7 +149,7 @@ async fn what_the_application_writes_meanwhile_is_not_overwritten() {
     write_bound(writer, "HSET h g old").await;
     network.isolate(address(numbers[0]));
     until(other, "EXISTS h", &Reply::Integer(0)).await;
-    // Written while nobody can be reached: it waits for the next session.
+    // Written while no other node can be reached: it waits for the next session.
     let late = tokio::spawn({
         let writer = writer.clone();
         async move { writer.bound().command(command("HSET h f new")).await }

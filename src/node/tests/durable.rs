@@ -95,7 +95,7 @@ async fn every_acknowledged_write_is_there_after_all_lost_their_power() {
             assert_eq!(run(&nodes[number % 3], hset(&field)).await, Ok(Reply::Integer(1)));
             written.push(field);
         }
-        // Some more are under way when it happens, and nobody is told what became of them.
+        // Some more are under way when it happens, and no client is told what became of them.
         for (number, node) in nodes.iter().enumerate() {
             let (node, field) = (node.clone(), format!("unknown {number}"));
             tokio::spawn(async move { run(&node, hset(&field)).await });

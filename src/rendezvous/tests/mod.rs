@@ -89,7 +89,7 @@ async fn who_joins_through_one_that_dies_forms_by_itself() {
     let (_outer, folder) = folder();
     let place = place(&folder);
     place.secret_or_new().unwrap();
-    // It is in a cluster, as its file has it, and lives, but nobody answers at its address.
+    // It is in a cluster, as its file has it, and lives, but no node answers at its address.
     let socket = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
     let dying = ids::NodeId::from_random(7);
     let held = place.locks(None).hold(dying, false).unwrap();
@@ -98,7 +98,7 @@ async fn who_joins_through_one_that_dies_forms_by_itself() {
         let folder = folder.clone();
         async move { join(&folder).await }
     });
-    // Nobody may form beside one who joins.
+    // No process may form a cluster while another joins.
     let deadline = Instant::now() + Duration::from_secs(20);
     while place.turn(Share::Alone).unwrap().is_some() {
         assert!(Instant::now() < deadline, "it does not begin to join");
@@ -126,7 +126,7 @@ async fn who_cannot_join_the_living_gives_up_after_a_while() {
         meet::meet(&place, &config, KEEP_STATE, Duration::from_millis(300)).await.unwrap_err();
     let text = late.to_string();
     assert!(text.contains("1 living processes"), "{text}");
-    // Nobody forms, however long it takes: alone in turn, but not alone.
+    // No process forms a cluster, however long it takes: alone in turn, but not alone.
     let _turn = place.turn(Share::Alone).unwrap().unwrap();
     let late =
         meet::meet(&place, &config, KEEP_STATE, Duration::from_millis(100)).await.unwrap_err();

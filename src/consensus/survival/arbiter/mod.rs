@@ -39,7 +39,8 @@ pub(crate) enum SurveyAnswer {
     Led,
     /// It has none, and its log ends here.
     Free { last: Option<LogId> },
-    /// It has none, its log ends here, and it will not go on in this formation but follow the one that was named.
+    /// It has none, its log ends here, and it will not go on in this incarnation but follow the one
+    /// that was named.
     Promised { last: Option<LogId> },
 }
 
@@ -51,7 +52,8 @@ pub(crate) struct Other {
     pub(crate) told: SurveyAnswer,
     /// Whether it lives on this host and keeps its data in memory alone. Looked at only where no leader is heard.
     pub(crate) is_in_memory: bool,
-    /// Whether it has left this formation and emptied its log. It can come back only through a leader.
+    /// Whether it has left this incarnation and emptied its log. It can come back only through a
+    /// leader.
     pub(crate) has_left: bool,
     /// Whether it votes or has a session, as far as this node knows.
     pub(crate) is_known: bool,
@@ -70,7 +72,8 @@ pub(crate) struct View {
     pub(crate) node: NodeId,
     /// The voters; two sets while they change.
     pub(crate) configurations: Vec<BTreeSet<NodeId>>,
-    /// Every other voter, every other node with an open session, and those of this formation that have answered a probe.
+    /// Every other voter, every other node with an open session, and those of this incarnation that
+    /// have answered a probe.
     pub(crate) others: BTreeMap<NodeId, Other>,
     /// Whether there is a leader that a quorum answers.
     pub(crate) is_led: bool,
@@ -86,7 +89,8 @@ pub(crate) struct View {
     /// For how long this node has heard no leader with a quorum, and when that is too long to wait for one other process.
     pub(crate) silence: Duration,
     pub(crate) silence_max: Duration,
-    /// The claim of a process that went on alone from this formation. Looked at only where no leader is heard.
+    /// The claim of a process that went on alone from this incarnation. Looked at only where no
+    /// leader is heard.
     pub(crate) claim: Option<Claim>,
     pub(crate) may_vote: bool,
     /// Whether nodes of other machines come and go. Survivors then branch off when all nodes that they know of are accounted for.
@@ -99,7 +103,7 @@ pub(crate) struct View {
     pub(crate) continue_after: Option<Duration>,
     /// Whether this cluster never yields, so that a split would stay.
     pub(crate) is_pinned: bool,
-    /// Whether a node of another formation has told of a leader.
+    /// Whether a node of another incarnation has told of a leader.
     pub(crate) is_other_led: bool,
 }
 
@@ -216,7 +220,7 @@ pub(crate) fn may_branch(view: &View) -> bool {
     view.is_open_fleet && !view.is_pinned && has_waited
 }
 
-/// Tells whether a node can do nothing more in this formation.
+/// Tells whether a node can do nothing more in this incarnation.
 fn is_out(view: &View, id: NodeId) -> bool {
     is_dead(view, id) || view.others.get(&id).is_some_and(|other| other.has_left)
 }
@@ -263,7 +267,7 @@ fn without_leader(view: &View) -> String {
     format!("no leader with a quorum of the {voters} voters is heard; {dead} are known to be dead")
 }
 
-/// Why the old formation may go on elsewhere.
+/// Why the old incarnation may go on elsewhere.
 enum Doubt {
     /// Nodes that this one knows of may live and go on.
     Open(String),
@@ -292,7 +296,8 @@ fn doubt(view: &View) -> Option<Doubt> {
             Evidence::Dead { is_durable: false } | Evidence::Alive | Evidence::Unknown => {}
         }
     }
-    // If the dead were a quorum without anybody who lives, they may have handed their votes on before they died.
+    // If the dead voters were a quorum without any living voter, they may have handed their votes
+    // on before they died.
     let could_move = view.configurations.iter().all(|set| are_dead_a_quorum(view, set));
     let apart_max =
         if view.is_open_fleet && !view.is_pinned { APART_MAX_IN_FLEET } else { APART_MAX };

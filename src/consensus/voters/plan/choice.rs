@@ -36,7 +36,8 @@ fn without(view: &View, now: &Nodes, candidates: &Nodes, at_most: Life) -> Nodes
     let goal = choose(view, &staying, candidates, size);
     let has_dead = now.iter().any(|id| view.life(*id) == Life::Dead);
     let is_leaving = now.iter().any(|id| view.is_leaving(*id));
-    // A dead voter that nobody replaces still makes the others a majority of more: dropping it must gain something.
+    // A dead voter that no node replaces still makes the others a majority of more: dropping it
+    // must gain something.
     let is_gain =
         size == view.target || view.bears(&goal) > view.bears(now) || is_pair(view, &goal);
     if goal.is_empty() || has_dead && !is_leaving && !is_gain { now.clone() } else { goal }

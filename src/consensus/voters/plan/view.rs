@@ -51,7 +51,7 @@ pub(crate) struct View {
     pub(crate) configs: Vec<Nodes>,
     /// Who takes part in the group without a vote.
     pub(crate) learners: Nodes,
-    /// Everybody of whom anything is known, voters and learners included.
+    /// Every known node, voters and learners included.
     pub(crate) nodes: BTreeMap<NodeId, Standing>,
     /// The voters that live on this host and keep their data in memory. Empty until a voter has been silent for `replace_after`.
     pub(crate) neighbours: Nodes,

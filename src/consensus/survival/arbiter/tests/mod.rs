@@ -92,7 +92,7 @@ fn of_two_on_a_host_the_survivor_goes_on() {
     let mut long = view(2, &[(2, DEAD, SurveyAnswer::Nothing)]);
     long.apart = Some(Duration::from_secs(3600));
     assert_eq!(decide(&long), Action::Reform);
-    // Even before anybody has noticed the silence.
+    // Even before any node has noticed the silence.
     let mut soon = view(2, &[(2, DEAD, SurveyAnswer::Nothing)]);
     soon.is_led = true;
     assert_eq!(decide(&soon), Action::Reform);
@@ -215,7 +215,7 @@ fn who_was_left_follows_and_goes_on_itself_only_if_nothing_else_is_left() {
     assert_eq!(decide(&left), Action::Reform);
     left.claim = Some(Claim { is_shared: true, ..claim });
     halts(&left, "has died since");
-    // One that has left its formation in order, or cannot be judged, may go on through others.
+    // One that has left its incarnation in order, or cannot be judged, may go on through others.
     left.others.get_mut(&node(2)).unwrap().evidence = Evidence::Unknown;
     assert_eq!(decide(&left), Action::Follow(Claim { is_shared: true, ..claim }));
 }
