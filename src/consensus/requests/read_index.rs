@@ -8,7 +8,7 @@
 //! ```text
 //! a voter asks, and tells its vote ──► same vote here, and both are a majority ───────────────────────► committed index
 //! while a lease holds (see `lease`) ──────────────────────────────────────────────────────────────────► committed index
-//! any other node; its reads  share ──► "your last vote?" ──► the other voters ──► a majority of each set ──► committed index
+//! other callers; all waiters share ──► "your last vote?" ──► the other voters ──► a majority of each set ──► committed index
 //! ```
 //!
 //! A read does not wait for a long entry that this leader still hides; see `showing`.
