@@ -97,7 +97,7 @@ async fn receive(
     }
 }
 
-/// Ends early when nobody takes the portions. Blocks.
+/// Ends early when the receiver of the portions is gone. Blocks.
 fn decode(
     mut incoming: Incoming,
     before: Snapshot,

@@ -354,7 +354,7 @@ impl Sender<'_> {
     }
 }
 
-/// Makes commands of the changes. Ends early when nobody takes them. Blocks.
+/// Makes commands of the changes. Ends early when their receiver is gone. Blocks.
 fn encode(changes: impl Iterator<Item = Change>, server: Server, to: &mpsc::Sender<Batch>) {
     let send = |batch: Batch| batch.keys.is_empty() || to.blocking_send(batch).is_ok();
     let mut batch = Batch::default();

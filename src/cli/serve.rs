@@ -79,7 +79,7 @@ async fn reload(node: &Node, hangups: Option<Signal>) -> Infallible {
 
 /// Makes what all tasks of the program run on: so many threads, or one for each processor. Work that passes between threads wakes
 /// one up each time, which costs more than the work. There is always a worker beside the main thread: a runtime without one does long
-/// work in place, and a script that does not end would hold up everybody.
+/// work in place, and a script that does not end would hold up every client.
 pub(crate) fn runtime(threads: Option<u16>) -> Result<Runtime, Failure> {
     let mut builder = Builder::new_multi_thread();
     if let Some(threads) = threads {

@@ -20,7 +20,7 @@ pub const DATABASES: u8 = 16;
 /// With whose end goes what an operation writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Binding {
-    /// With nobody's: it stays until it is removed.
+    /// With no owner: it stays until it is removed.
     #[default]
     None,
     /// With the session of the node that submitted it.
@@ -41,7 +41,7 @@ pub struct Operation {
 }
 
 impl Operation {
-    /// An operation whose effect is bound to nobody.
+    /// An operation whose effect is bound to no owner.
     #[must_use]
     pub const fn new(database: u8, command: Command) -> Self {
         Self { database, binding: Binding::None, command }

@@ -245,7 +245,7 @@ impl Command {
     }
 
     /// How long a client is ready to wait; `None` is for ever, and for a command that does not wait. The keyspace does not look at it:
-    /// whoever serves the client measures the time.
+    /// the code that serves the client measures the time.
     #[must_use]
     pub const fn timeout(&self) -> Option<Duration> {
         if let Self::Stream(StreamCommand::Read { timeout: Some(timeout), .. }) = self {

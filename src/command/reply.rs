@@ -218,7 +218,7 @@ pub const SCRIPT_DEPTH_MAX: usize = 32;
 /// How deep replies nest: EXEC's array, around messages, around the reply of a script. Those of other commands nest less.
 const DEPTH_MAX: usize = SCRIPT_DEPTH_MAX + 3;
 
-/// One step of a reply on the wire. A reply nests, and a nested type could overflow the stack of whoever decodes it;
+/// One step of a reply on the wire. A reply nests, and a nested type could overflow the stack of the decoder;
 /// a list of tokens cannot.
 #[derive(Serialize, Deserialize)]
 enum Token {

@@ -155,7 +155,7 @@ pub struct Size {
     pub expiring: usize,
 }
 
-/// What applying an entry did, for whoever waits for it on this node.
+/// What applying an entry did, for the caller that waits for it on this node.
 #[derive(Debug)]
 pub struct Outcome {
     /// What the entry itself did.
@@ -406,7 +406,7 @@ impl Keyspace {
 
     /// Ends all sessions, with their waits and all that is bound to them: what is left lives with no process.
     pub fn end_all_sessions(&mut self) {
-        // First, so that nobody is served who ends too.
+        // First, so that no session that also ends is served.
         self.sessions.keys().for_each(|session| self.waits.remove_session(*session));
         while let Some(session) = self.sessions.keys().next().copied() {
             self.end_session(session, &mut Effects::default());

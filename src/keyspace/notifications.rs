@@ -32,7 +32,7 @@ const LETTERS: &[u8] = b"g$lshzxetdKEmn";
 /// What `A` stands for: `g$lshzxetd`.
 const ALL: u16 = (1 << 10) - 1;
 
-/// A text that has other letters than the flags. Somebody must change it.
+/// A text that has other letters than the flags. The operator must change it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("'{0}' has letters other than KEg$lshzxetdmnA")]
 pub struct UnknownFlag(String);

@@ -23,7 +23,7 @@ use crate::time::Timestamp;
 /// What a read came across, beside its reply.
 #[derive(Debug, Default)]
 pub struct Seen {
-    /// Keys that it looked for and that were not there; none if nobody wants to hear of them.
+    /// Keys that it looked for and that were not there; none if no client wants to hear of them.
     pub misses: Option<Vec<Notification>>,
     /// Whether it hid a key whose time has passed, but not by the replicated clock. The reply holds once an entry that is
     /// appended later is applied, and may then have to be another one.

@@ -46,7 +46,7 @@ impl Asked {
 pub(super) struct Parsed {
     /// What is to be done.
     pub(super) request: Request,
-    /// Whether it may be done again when nobody knows whether it was done.
+    /// Whether it may be done again when its outcome is unknown.
     pub(super) is_repeatable: bool,
     /// The commands of a transaction that could not be parsed, by their places.
     refused: Vec<(usize, command::Error)>,

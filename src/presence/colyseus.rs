@@ -23,7 +23,7 @@ use crate::pubsub::{Error, Kind, PubSub, Reach};
 /// What a caller is told: the error that Colyseus itself makes of a call that was not answered, so that all goes on from there.
 const NOBODY: &[u8] = br#"[1,"ipc_timeout"]"#;
 
-/// How often it is asked whether somebody still listens to the targets of calls that are not answered yet.
+/// How often this node checks whether a subscriber still listens to the targets of calls that are not answered yet.
 const AGAIN: Duration = Duration::from_millis(100);
 
 /// How many calls are remembered; of more, the oldest are left to the caller's own time-out.
@@ -58,7 +58,7 @@ struct State {
     is_watching: bool,
 }
 
-/// A call that somebody may answer still.
+/// A call that a subscriber may answer still.
 #[derive(Debug)]
 struct Call {
     target: Bytes,
@@ -79,8 +79,8 @@ impl Calls {
         Self { pubsub, state: Arc::default() }
     }
 
-    /// Publishes. If it is a call, whoever waits for the reply on this node is told as soon as nobody can give one. The
-    /// reply is sent to this node only.
+    /// Publishes. If it is a call, the caller that waits for the reply on this node is told as soon as no subscriber
+    /// can give one. The reply is sent to this node only.
     ///
     /// Cost: for a call, a count of its listeners, which comes with the answers of the peers; for anything else, none. A call
     /// that is not answered in time costs a question to each peer ten times a second, all calls together.
@@ -110,7 +110,7 @@ impl Calls {
         Ok(())
     }
 
-    /// Gives the error to whoever waits for a reply on this node.
+    /// Gives the error to the caller that waits for a reply on this node.
     fn fail(&self, reply: &[u8]) {
         self.pubsub.announce(reply, Bytes::from_static(NOBODY));
     }
@@ -145,7 +145,8 @@ impl Calls {
         }
     }
 
-    /// Forgets the calls that nobody waits for any more, and gives the targets of the others; none when there are none.
+    /// Forgets the calls that no caller waits for any more, and gives the targets of the others;
+    /// none when there are none.
     fn targets(&self) -> Option<Vec<Bytes>> {
         let mut state = self.state.lock();
         let now = Instant::now();

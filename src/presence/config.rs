@@ -13,9 +13,10 @@ use crate::pubsub::QueueLimits;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Config {
-    /// How long a call is tried again that nobody took, or that may be done twice: while there is no leader, no majority, or
-    /// the node is not ready. Default 10 s; time in a queue counts, time in which the whole process was stopped does not.
-    /// Raised: callers wait longer before they hear that the cluster is down. Lowered: an election or a slow start fails calls.
+    /// How long the presence retries a call that no node accepted, or that is safe to repeat: while there is no leader, no
+    /// majority, or the node is not ready. Default 10 s; time in a queue counts, time in which the whole process was stopped
+    /// does not. Raised: callers wait longer before they hear that the cluster is down. Lowered: an election or a slow start
+    /// fails calls.
     #[serde(with = "crate::time::duration_text")]
     pub patience: Duration,
     /// Keys whose writes go with this process, in addition to the node's own `[[bind]]`. Default none. `to` is not looked at:

@@ -18,8 +18,8 @@ use crate::command::Reply;
 /// was answered before it began. Messages are delivered at most once, and one publisher's in their order, across topics too.
 ///
 /// # Errors
-/// Every call: [`Error::Unavailable`] when nobody took it for long, [`Error::Unknown`] when it may have been done nevertheless,
-/// [`Error::ShutDown`] after [`Presence::shutdown`]. [`Error::Refused`] with Redis' text as said at the call;
+/// Every call: [`Error::Unavailable`] when no node or server accepted it in time, [`Error::Unknown`] when it may have been done
+/// nevertheless, [`Error::ShutDown`] after [`Presence::shutdown`]. [`Error::Refused`] with Redis' text as said at the call;
 /// `WRONGTYPE` stands for the refusal of a key that holds another type.
 ///
 /// # Cancel safety
@@ -54,7 +54,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     /// ```
     async fn unsubscribe(&self, topic: &str) -> Result<(), Error>;
 
-    /// Publishes to whoever has subscribed to `topic`, in any process and this one. On its way when this returns, behind all
+    /// Publishes to every subscriber of `topic`, in any process and this one. On its way when this returns, behind all
     /// that this presence published before.
     ///
     /// ```text
@@ -64,7 +64,7 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     /// Refused: a message or a topic that is too large ([`Error::Messages`]).
     async fn publish(&self, topic: &str, payload: Bytes) -> Result<(), Error>;
 
-    /// Gives the topics that match a glob of Redis and that somebody has subscribed to, in any process, in their order.
+    /// Gives the topics that match a glob of Redis and that a client has subscribed to, in any process, in their order.
     ///
     /// ```text
     /// PUBSUB CHANNELS pattern
@@ -394,7 +394,8 @@ pub trait Presence: std::fmt::Debug + Send + Sync + 'static {
     }
 
     /// Takes the right-most element of the first list that has one, or waits for it, at most `timeout`, or for ever. Gives the
-    /// key and the element. Whoever has waited longest, in any process, is served first; the other calls go on meanwhile.
+    /// key and the element. The caller that has waited longest, in any process, is served first; the other calls go on
+    /// meanwhile.
     ///
     /// ```text
     /// BRPOP key [key …] timeout

@@ -15,7 +15,7 @@ pub enum Error {
         /// `WRONGTYPE Operation against …`, `ERR value is not an integer or out of range`, …
         text: String,
     },
-    /// Surely not done: nobody took it for so long. Retry later.
+    /// Surely not done: no node or server accepted it for so long. Retry later.
     #[error("{text}; given up after {} ms", waited.as_millis())]
     Unavailable {
         /// What the last try was told.
@@ -42,7 +42,7 @@ pub enum Error {
     /// Surely not done: the presence is shut down, or its node has stopped.
     #[error("this presence is shut down")]
     ShutDown,
-    /// A reply of a shape that the command never has; whoever gave it is no Redis.
+    /// A reply of a shape that the command never has; the server that gave it is not Redis.
     #[error("unexpected reply to {command}: {reply}")]
     Unexpected {
         /// The command.
@@ -50,7 +50,7 @@ pub enum Error {
         /// What came.
         reply: String,
     },
-    /// A setting that cannot be used. Somebody must change it.
+    /// A setting that cannot be used. The caller must change it.
     #[error("{text}")]
     Setting {
         /// Which one, and why.

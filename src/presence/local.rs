@@ -44,7 +44,7 @@ struct Inner {
     listeners: Arc<Listeners>,
 }
 
-/// Ends a wait that nobody waits for any more.
+/// Ends a wait that no caller waits for any more.
 struct Waiter<'a>(&'a Inner, WaitId);
 
 impl Drop for Waiter<'_> {
@@ -132,7 +132,7 @@ impl Presence for LocalPresence {
         self.open()?;
         let published =
             self.0.listeners.pubsub.publish(Kind::Channel, topic.as_bytes(), payload, false);
-        // How many received it is known at once, and nobody asks.
+        // The number of receivers is known at once, and the caller does not need it.
         published.map(drop).map_err(Error::from)
     }
 

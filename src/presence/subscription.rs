@@ -46,7 +46,7 @@ pub enum Delivery {
     /// Messages are missing, because a connection broke or this subscriber was too slow. They may belong before, between
     /// or behind those that wait already, and to topics of others.
     Lost {
-        /// How many, if anybody knows.
+        /// How many, if the count is known.
         count: Option<u64>,
     },
 }

@@ -42,9 +42,9 @@ pub struct Config {
     /// How many bytes these may have together. Default 32 MiB; a single one is never too large. Raised and lowered: as
     /// `responder_requests_max`.
     pub responder_bytes_max: ByteSize,
-    /// After how many messages from one node to a channel that nobody here listens to, that node is told to send it no more.
-    /// Default 8; 0 for never. Raised: more is sent in vain. Lowered: channels used a few times are pruned too, which costs
-    /// a message each, and a round trip when somebody subscribes to them.
+    /// After how many messages from one node to a channel that no subscriber here listens to, that node is told to send it
+    /// no more. Default 8; 0 for never. Raised: more is sent in vain. Lowered: channels used a few times are pruned too,
+    /// which costs a message each, and a round trip when a client subscribes to them.
     pub prune_after: u32,
     /// How many channels, counted once for each other node, this node notes as not to be sent to it, and as many that
     /// others have told it not to send. Default 65,536. Raised: up to about 200 bytes and the name for each, twice, and longer

@@ -77,8 +77,9 @@ impl Delivery {
 pub struct Lost {
     /// Where they were lost.
     pub cause: Cause,
-    /// How many; none when nobody can know, because the publisher died or the link to it broke while it did not send
-    /// them. Where some were counted and others were not, there are two of these, the one with the count first.
+    /// How many; none when this node cannot know, because the publisher died or the link to it broke while it did
+    /// not send them. Where some were counted and others were not, there are two of these, the one with the count
+    /// first.
     pub count: Option<u64>,
 }
 
@@ -98,6 +99,6 @@ pub enum Cause {
     /// entries this node has skipped, or could not keep up with.
     Links,
     /// Keyspace notifications that this node did not give, because more happened at once than can wait, or because it has taken
-    /// over a whole state (then nobody knows the count). They may have been of keys that this subscriber does not listen to.
+    /// over a whole state (then the count is unknown). They may have been of keys that this subscriber does not listen to.
     Keyspace,
 }

@@ -119,7 +119,7 @@ impl PubSub {
     /// longer than `count_timeout`, and need not be awaited. [`Kind::Pattern`] counts as [`Kind::Channel`].
     ///
     /// # Errors
-    /// [`Error::NameTooLong`], [`Error::MessageTooLarge`] and [`Error::Closed`]; nobody has received it then.
+    /// [`Error::NameTooLong`], [`Error::MessageTooLarge`] and [`Error::Closed`]; no subscriber has received it then.
     pub fn publish(
         &self,
         kind: Kind,
@@ -253,8 +253,8 @@ impl PubSub {
         tokio::spawn(peers::server::serve(Arc::clone(self.hub()), inbound));
     }
 
-    /// Gives the channels that somebody in the cluster listens to, by their names and not by patterns, in order; only those
-    /// that match `pattern`, if there is one. [`Kind::Pattern`] gives the patterns themselves. A peer whose link
+    /// Gives the channels that a subscriber in the cluster listens to, by their names and not by patterns, in order; only
+    /// those that match `pattern`, if there is one. [`Kind::Pattern`] gives the patterns themselves. A peer whose link
     /// breaks, or that does not answer within `count_timeout`, is left out.
     pub async fn channels(&self, kind: Kind, pattern: Option<Bytes>) -> Vec<Bytes> {
         self.hub().names(kind, pattern).await.0.into_iter().collect()

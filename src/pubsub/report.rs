@@ -32,13 +32,13 @@ pub struct PeerStreamReport {
     pub sent: u64,
     /// How many bytes were: messages with all that stands around them.
     pub sent_bytes: u64,
-    /// How many messages were not sent to it because it had said that nobody there listens to their channel.
+    /// How many messages were not sent to it because it had said that no subscriber there listens to their channel.
     pub withheld: u64,
     /// How many channels it has said that of.
     pub prunes_held: u64,
     /// How many channels this node has said that of to it.
     pub prunes_made: u64,
-    /// How often this node has asked it for such channels again, because somebody here began to listen.
+    /// How often this node has asked it for such channels again, because a subscriber here began to listen.
     pub grafts: u64,
     /// How often the peer stream to it was opened again.
     pub reconnects: u64,

@@ -168,7 +168,7 @@ fn skip_producers<R: Read>(input: &mut Input<R>) -> Result<(), Error> {
 }
 
 /// Reads the entries that `XNACK` of Redis 8.8 has released. They have no consumer there, and `XPENDING` shows an empty name. Here
-/// the consumer with that name gets them. Their time of delivery is 0, so that anybody can claim them at once.
+/// the consumer with that name gets them. Their time of delivery is 0, so that any consumer can claim them at once.
 fn released<R: Read>(
     input: &mut Input<R>,
     all: &mut BTreeMap<StreamId, Pending>,

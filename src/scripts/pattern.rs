@@ -18,7 +18,7 @@ const LOOK: u32 = 10_000;
 pub(super) enum Fault<E> {
     /// The pattern is wrong.
     Pattern(&'static str),
-    /// Whoever asked has had enough.
+    /// The caller stopped the match.
     Stopped(E),
 }
 

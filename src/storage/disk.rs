@@ -47,8 +47,8 @@ pub trait Disk: fmt::Debug + Send + Sync + 'static {
     /// Tells where a file is, for people.
     fn place(&self, name: &str) -> String;
 
-    /// Tells whether calls take so long that they need a thread of their own. A simulated disk's do not: it is written by
-    /// whoever has something to write, so that a paused clock stands still meanwhile.
+    /// Tells whether calls take so long that they need a thread of their own. A simulated disk's do not: each caller
+    /// writes to it directly, so that a paused clock stands still meanwhile.
     fn is_blocking(&self) -> bool;
 }
 
@@ -69,7 +69,8 @@ pub trait DiskFile: fmt::Debug + Send + Sync + 'static {
     /// Makes what was written durable.
     ///
     /// # Errors
-    /// Those of the system. The file must not be used any more then: nobody knows what of it is on the disk.
+    /// Those of the system. The file must not be used any more then: the caller cannot know how much of it
+    /// is on the disk.
     fn sync_data(&self) -> io::Result<()>;
 
     /// Makes the file `len` bytes long if it is shorter, and takes the space for them; they read as zeros.

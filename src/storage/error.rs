@@ -46,7 +46,7 @@ pub enum Error {
         /// The one that is known.
         known: u32,
     },
-    /// Another process has the folder open. Somebody must choose another one.
+    /// Another process has the folder open. The operator must choose another one.
     #[error("{place}: in use by another process")]
     InUse {
         /// The folder.
@@ -63,7 +63,7 @@ impl Error {
         move |source| Self::Io { place, what, source: Arc::new(source) }
     }
 
-    /// Tells whether somebody must choose another folder before another try can succeed.
+    /// Tells whether the operator must choose another folder before another try can succeed.
     #[must_use]
     pub const fn is_in_use(&self) -> bool {
         matches!(self, Self::InUse { .. })

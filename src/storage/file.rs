@@ -25,7 +25,7 @@ const VERSION: u32 = 1;
 const PIECE_HEAD: usize = 9;
 /// How long what a file begins with is.
 const FILE_HEAD: usize = 12;
-/// No piece is longer; a lying length makes nobody take more memory.
+/// No piece is longer; a false length cannot make the reader allocate more memory.
 const PIECE_MAX: usize = 256 * 1024 * 1024;
 /// After so many bytes a file that is being written is synced, so that the last sync is short.
 const SYNC_EVERY: u64 = 8 * 1024 * 1024;

@@ -79,7 +79,7 @@ impl<E: Clone> MemoryLog<E> {
     }
 
     /// Takes out entries up to `index`, that one included, at most `most` of them; to be called until it gives none. To
-    /// free many entries takes long: let it be done where nobody waits.
+    /// free many entries takes long: do it where it delays no other task.
     #[must_use]
     pub fn purge_to(&mut self, index: u64, most: usize) -> Vec<E> {
         let mut taken = Vec::new();

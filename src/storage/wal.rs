@@ -72,7 +72,7 @@ pub struct Recovered {
     pub slots: BTreeMap<u8, Bytes>,
     /// Up to where entries were forgotten, and what the caller called that place.
     pub purged: Option<(u64, Bytes)>,
-    /// Where a write was cut off by the end of the last run, which nobody had been told of.
+    /// Where the end of the last run cut off a write that was never acknowledged.
     pub torn: Option<String>,
 }
 

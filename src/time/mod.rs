@@ -16,7 +16,7 @@ pub use self::clock::{Clock, Reading};
 /// A moment as a library wants it that knows wall clocks alone; made by [`on_own_clock`].
 pub(crate) type Moment = SystemTime;
 
-/// Gives the moment `since` the beginning of a clock of our own, which nobody sets. It is no time of day.
+/// Gives the moment `since` the beginning of a clock of our own, which cannot be set. It is no time of day.
 #[must_use]
 pub(crate) fn on_own_clock(since: Duration) -> Moment {
     UNIX_EPOCH + since

@@ -118,7 +118,7 @@ impl Guests {
         self.0.lock().values().filter_map(from).collect()
     }
 
-    /// Ends the connections of everybody; tells how many there were.
+    /// Ends the connections of every peer; tells how many there were.
     pub(super) fn end_all(&self) -> usize {
         let guests = self.0.lock();
         let all = guests.values().flat_map(|(_, all)| all);
@@ -333,7 +333,7 @@ impl Take {
             sender,
             receiver,
         };
-        // Nobody takes streams any more: dropping this one tells the peer.
+        // No task takes streams any more: dropping this one tells the peer.
         let _stopped = self.inbox.send(inbound).await;
     }
 }

@@ -105,7 +105,7 @@ fn permits(bytes: u64) -> u32 {
     u32::try_from(bytes.min(1 << 30)).unwrap_or(1 << 30)
 }
 
-/// A caller's place in the table; given up when dropped, so that a late answer finds nobody.
+/// A caller's place in the table; given up when dropped, so that a late answer finds no caller.
 struct CallSlot<'a> {
     caller: &'a Caller,
     number: u64,

@@ -47,8 +47,8 @@ pub struct Config {
     /// and more delay for small messages beside large ones. Lowered: the reverse. Source: measured, a fan-in of
     /// saturating senders keeps its delay low only while peers × window stays near `socket_buffer`.
     pub stream_window: ByteSize,
-    /// How much unread data all streams of one connection may hold here. Default 16 MiB = `streams_max` × 256 KiB, so that a
-    /// stream which nobody reads cannot hold up the others. Raised: a peer can claim more memory. Lowered: it can.
+    /// How much unread data all streams of one connection may hold here. Default 16 MiB = `streams_max` × 256 KiB, so that
+    /// an unread stream cannot hold up the others. Raised: a peer can claim more memory. Lowered: it can.
     pub connection_window: ByteSize,
     /// How much sent and not yet acknowledged data one connection may hold. Default 8 MiB. Raised: more memory per
     /// peer. Lowered: less throughput over long distances.
@@ -141,7 +141,7 @@ impl Config {
 pub struct FrameMax {
     /// Gossip messages. Default 128 KiB; the gossip itself never makes one above 64 KiB.
     pub gossip: ByteSize,
-    /// Votes, read indices, formation and other small calls. Default 1 MiB.
+    /// Votes, read indices, bootstrap and other small calls. Default 1 MiB.
     pub control: ByteSize,
     /// Log entries for voters. Default 32 MiB; must hold the largest value and some more.
     pub append: ByteSize,

@@ -32,7 +32,7 @@ pub enum Credentials {
     },
 }
 
-/// At least 32 bytes that all nodes of a cluster share and nobody else knows.
+/// At least 32 bytes that all nodes of a cluster share and no outsider knows.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret(Vec<u8>);
 

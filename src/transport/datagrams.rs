@@ -124,7 +124,7 @@ impl Mail {
         let datagram = Datagram { remote: Arc::clone(remote), class, body };
         match self.inbox_tx.try_send(datagram) {
             Ok(()) => {}
-            // When the inbox is gone, nobody wants them.
+            // When the inbox is gone, no task wants them.
             Err(TrySendError::Full(_) | TrySendError::Closed(_)) => count(&self.overflowed),
         }
     }

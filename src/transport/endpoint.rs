@@ -193,7 +193,7 @@ fn transport_config(config: &Config) -> Result<TransportConfig, Error> {
 }
 
 /// The time of tokens for address validation (RFC 9000, section 8.1). None outlives the process that gave it, so the time
-/// since its start will do, which nobody sets.
+/// since its start will do. That clock cannot be set.
 struct SinceStart(Instant);
 
 impl TimeSource for SinceStart {

@@ -23,7 +23,7 @@ use crate::ids::NodeId;
 const VERSIONS: (u16, u16) = (2, 4);
 /// The first version that has [`Terms`].
 pub(crate) const TERMS_SINCE: u16 = 4;
-/// Why a node refuses itself, which is nobody's mistake: its own name may be among its seeds.
+/// Why a node refuses itself, which is not a mistake: its own name may be among its seeds.
 pub(super) const ITSELF: &str = "both ends are the same node";
 /// The most bytes a hello or its answer may have.
 pub(super) const SIZE_MAX: usize = 64 * 1024;
@@ -231,7 +231,7 @@ mod tests {
         assert_eq!(common((2, 5), (1, 3)), Some(3));
         assert_eq!(common((4, 5), (1, 3)), None);
         assert_eq!(common((1, 3), (4, 5)), None);
-        // A nonsensical range is in nobody's.
+        // A nonsensical range overlaps no other range.
         assert_eq!(common((3, 1), (1, 3)), None);
         // A newer node that still speaks the version of this one is let in with it.
         let own = identity("game", 1, &[]);

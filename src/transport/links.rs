@@ -85,7 +85,7 @@ type Outcome = Option<Result<Arc<Link>, Error>>;
 #[derive(Debug, Default)]
 struct AddressState {
     link: Option<Arc<Link>>,
-    /// The dials under way, by the node that was asked for; none is whoever is there.
+    /// The dials under way, by the node that was asked for; none means any node at the address.
     dials: BTreeMap<Option<NodeId>, watch::Receiver<Outcome>>,
 }
 
@@ -162,7 +162,7 @@ pub(super) async fn link(shared: &Arc<Shared>, peer: &Peer) -> Result<Arc<Link>,
     if link.suits(peer) {
         return Ok(link);
     }
-    // Another asked for whoever is there, while this one asks for a certain node.
+    // Another caller asked for any node at the address, while this one asks for a certain node.
     let reason = format!("another node was expected, node {} is here", link.remote.id);
     Err(Error::Refused { address: peer.address, reason })
 }

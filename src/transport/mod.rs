@@ -294,7 +294,7 @@ impl Transport {
         self.0.0.open(peer, Opening { purpose, is_calls: false }).await
     }
 
-    /// Dials whoever is at `address`, unless there is a link. Gives none if that is this node itself.
+    /// Dials whichever node is at `address`, unless there is a link. Gives none if that is this node itself.
     pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Option<Reached>, Error> {
         if address == self.advertised() || self.0.0.second.address() == Some(address) {
             return Ok(None);
@@ -342,7 +342,7 @@ impl Transport {
     /// after `deadline`, dialling included; [`Error::NoAnswer`] when the peer declined.
     ///
     /// # Cancel safety
-    /// Safe: a cancelled call gives its place up, and its answer reaches nobody. The peer may have seen the request.
+    /// Safe: a cancelled call gives its place up, and its answer reaches no caller. The peer may have seen the request.
     pub async fn call(
         &self,
         peer: &Peer,
@@ -354,8 +354,8 @@ impl Transport {
     }
 
     /// Sends a datagram to `peer`, if there is a link to it: it dials none. It may be lost, come late or not be sent at all, and
-    /// nobody is told; it never waits. What is to be sent faster than the network takes it makes older ones give way, and is
-    /// refused by turns, so that streams go on.
+    /// the caller is not told; it never waits. What is to be sent faster than the network takes it makes older ones give way,
+    /// and is refused by turns, so that streams go on.
     ///
     /// # Errors
     /// [`Error::TooLarge`] above [`DATAGRAM_MAX`]; [`Error::NotSent`] when no link is up, or it is the turn of streams.
@@ -403,11 +403,12 @@ impl Transport {
         self.0.0.links.up().iter().map(report).collect()
     }
 
-    /// Says goodbye to everybody, so that they see it at once and not by a timeout, and ends all links.
+    /// Says goodbye to all peers, so that they see it at once and not by a timeout, and ends all links.
     pub async fn close(&self, reason: &str) {
         let Shared { endpoint, links, guests, second, .. } = &*self.0.0;
         second.close(reason);
-        // Dials to nobody and the remains of earlier links would be waited for, too: for three probe timeouts of a second.
+        // Unanswered dials and the remains of earlier links would be waited for, too: for three
+        // probe timeouts of a second.
         let others = endpoint.open_connections().saturating_sub(links.up().len() + guests.count());
         endpoint.close(close::GOODBYE, close::shortened(reason));
         let gone = async {

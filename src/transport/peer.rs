@@ -58,7 +58,7 @@ impl Remote {
 pub enum Class {
     /// Membership.
     Gossip,
-    /// Votes, read indices, formation, renewals: small and urgent.
+    /// Votes, read indices, bootstrap, renewals: small and urgent.
     Control,
     /// Log entries.
     Append,
@@ -122,6 +122,6 @@ pub struct Purpose {
     pub class: Class,
     /// The Raft group it belongs to.
     pub group: GroupId,
-    /// The formation of the cluster it belongs to; zero where that does not matter.
+    /// The incarnation of the cluster it belongs to; zero where that does not matter.
     pub formation: FormationId,
 }

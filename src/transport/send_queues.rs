@@ -48,7 +48,8 @@ impl SendQueues {
         Self { shared, purpose, queues: Mutex::default() }
     }
 
-    /// Sends a message to whoever is at `to`, if that can be done; tells whether it was taken or dropped at once.
+    /// Sends a message to whichever node is at `to`, if that can be done; tells whether it was
+    /// taken or dropped at once.
     pub fn push(&self, to: SocketAddr, message: Bytes) -> bool {
         let mut queues = self.queues.lock();
         if let Some(queue) = queues.get(&to)

@@ -27,7 +27,7 @@ const PAUSE: Duration = Duration::from_millis(1);
 pub(super) struct QuietSocket {
     socket: AsyncFd<UdpSocket>,
     state: UdpSocketState,
-    /// Whether a packet has found no space, and nobody has seen space since.
+    /// Whether a packet has found no space, and no sender has seen space since.
     is_full: AtomicBool,
 }
 

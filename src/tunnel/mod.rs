@@ -38,7 +38,7 @@ const CONNECT_MAX: Duration = Duration::from_secs(5);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
-    /// Trying again will not help before somebody changes something.
+    /// Trying again will not help before the operator changes something.
     #[error("{0}")]
     Refused(String),
     /// The other node is gone, or does not answer. Ask again where to go.

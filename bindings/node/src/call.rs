@@ -33,7 +33,8 @@ impl Manner {
         self.0 & 2 != 0
     }
 
-    /// It is a call of a presence, which tries again what nobody took or what may be done twice.
+    /// It is a call of a presence, which retries a call that no node accepted or that is safe to
+    /// repeat.
     pub(crate) const fn is_patient(self) -> bool {
         self.0 & 4 != 0
     }
@@ -63,7 +64,7 @@ pub(crate) enum Call {
     Unsubscribe { kind: Kind, name: Bytes },
     /// The channels with a subscriber anywhere.
     Channels { pattern: Bytes },
-    /// A request to whoever responds.
+    /// A request to a responder.
     Request { channel: Bytes, payload: Bytes, timeout: Duration, as_buffers: bool },
     /// The end of all calls before it.
     Flush,
@@ -314,7 +315,7 @@ pub(crate) fn presence_failed(error: &presence::Error) -> Value {
     Value::Error(if is_stopped { Failure::new("STOPPED", text) } else { Failure::coded(text) })
 }
 
-/// Asks whoever responds.
+/// Asks a responder.
 pub(crate) async fn request(
     node: Node,
     channel: Bytes,

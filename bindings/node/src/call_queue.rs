@@ -35,8 +35,8 @@ const TOGETHER_MAX: usize = 1024;
 const TOGETHER_BYTES_MAX: usize = 512 * 1024;
 /// Calls that were made further apart do not go together: each of them has its own time in which it is to be answered.
 const APART_MAX: Duration = Duration::from_secs(1);
-/// How long a message waits for the writes before it: longer than a change of leader, shorter than anybody waits for a reply.
-/// Without a majority messages go on all the same.
+/// How long a message waits for the writes before it: longer than a change of leader, shorter than any caller waits for a
+/// reply. Without a majority messages go on all the same.
 const MESSAGE_WAIT: Duration = Duration::from_secs(1);
 /// How long a write waits for the other calls of its turn of JavaScript, which may not end soon.
 const TURN_WAIT: Duration = Duration::from_millis(1);
@@ -86,7 +86,7 @@ struct CallQueue {
     running: Running,
 }
 
-/// Runs a call queue until nobody can call it any more and all that was asked has ended. `writing` is true from a write to the end of
+/// Runs a call queue until it has no caller left and every call has ended. `writing` is true from a write to the end of
 /// its turn of JavaScript.
 pub(crate) async fn run(
     ear: Ear,
@@ -169,7 +169,7 @@ async fn until(deadline: Option<Instant>) {
 }
 
 /// Waits until the node is ready, no longer for each call than [`READY_WAIT`]. Gives none when it never will be, or when
-/// nobody waits any more.
+/// no call waits any more.
 async fn ready(
     stage: &mut watch::Receiver<Stage>,
     inbox: &mut mpsc::Receiver<Job>,
@@ -209,7 +209,7 @@ async fn ready(
     }
 }
 
-/// Fails every call, until nobody can make one any more.
+/// Fails every call, until no caller is left.
 async fn refuse(
     failure: &Failure,
     held: VecDeque<Job>,

@@ -453,7 +453,7 @@ impl NativeCallQueue {
         self.ask(call, pattern.len(), Call::Channels { pattern })
     }
 
-    /// Asks whoever responds to a channel.
+    /// Asks a responder of a channel.
     #[napi]
     pub fn request(
         &self,

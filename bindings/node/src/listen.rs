@@ -28,7 +28,7 @@ const TAKEN_MAX: u64 = 1024 * 1024;
 type Doing = BoxFuture<'static, Value>;
 
 /// Publishes. The message is on its way when this returns: the node of a call queue that does anything is ready. What is not counted
-/// goes the way of a presence, which answers a remote call of Colyseus at once when nobody else can.
+/// goes the way of a presence, which answers a remote call of Colyseus at once when no subscriber can.
 pub(crate) fn publish(
     node: &Node,
     presence: &ClusterPresence,

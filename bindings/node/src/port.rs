@@ -33,7 +33,7 @@ pub(crate) enum Kind {
     Lost = 3,
     /// Something that an application must know.
     Event = 4,
-    /// Somebody asks something of a responder. Also a claim that has ended, and a vacant name.
+    /// A request for a responder. Also a claim that has ended, and a vacant name.
     Request = 5,
     /// A byte stream has come for a listener.
     Stream = 6,
@@ -100,7 +100,7 @@ impl Port {
             return;
         }
         drop(waiting);
-        // When the thread of JavaScript ends nobody is left to be told.
+        // When the thread of JavaScript ends, no receiver is left to wake.
         let _closing = self.wake.call((), ThreadsafeFunctionCallMode::NonBlocking);
     }
 

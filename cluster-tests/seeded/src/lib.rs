@@ -14,7 +14,7 @@ use std::ptr::null_mut;
 use std::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Where the threads begin that did not call [`seed`]. Zero: nobody has given a seed.
+/// Where the threads begin that did not call [`seed`]. Zero: no seed was given.
 static OTHERS: AtomicU64 = AtomicU64::new(0);
 
 /// Sets the second symbol's draws apart from the first one's.
@@ -125,7 +125,7 @@ fn read(clock: libc::clockid_t) -> Option<Duration> {
         | libc::CLOCK_MONOTONIC_COARSE
         | libc::CLOCK_MONOTONIC_RAW
         | libc::CLOCK_BOOTTIME => Some(others),
-        // How much a process or a thread has worked is nobody's to set.
+        // The CPU time of a process or a thread cannot be set.
         _ => None,
     }
 }

@@ -181,7 +181,7 @@ async fn delays(cluster: &Cluster, line: &Line, table: &mut Table) -> Outcome {
     Ok(())
 }
 
-/// Lets as many keys as [`DUE`] expire at one moment while writes go on: nobody else may come to lead for that.
+/// Lets as many keys as [`DUE`] expire at one moment while writes go on: this must not change the leader.
 async fn expire(cluster: &Cluster, table: &mut Table) -> Outcome {
     let Some(node) = cluster.nodes.first() else { return Err(Failure::new("no node")) };
     let mut client = node.client().await?;

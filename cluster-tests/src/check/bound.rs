@@ -2,7 +2,7 @@
 //!
 //! Owns: keys with bound fields: whole or gone, there while the process lives, gone in time, not back. Does not own: sessions; the
 //! history tells when a process ended or heard that its session had. Source: our own rules for sessions and bound state, checklist
-//! items D1 to D7. Invariant: a field counts as bound only from its acknowledgement on, and only until somebody else may have
+//! items D1 to D7. Invariant: a field counts as bound only from its acknowledgement on, and only until another writer may have
 //! replaced or removed it.
 //!
 //! A *life* is one process of a node, from its start to its end. What is bound through a node belongs to the life in which it
@@ -344,7 +344,7 @@ impl<'r, 'a> Key<'r, 'a> {
         })
     }
 
-    /// Tells whether nobody but the same life may have changed the field since.
+    /// Tells whether only the same life may have changed the field since.
     fn is_last(&self, field: u32, bind: &Operation, life: usize, read: &Operation) -> bool {
         let others = self.changes.get(&field).map_or(&[][..], Vec::as_slice);
         !others.iter().any(|other| {

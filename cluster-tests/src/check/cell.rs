@@ -24,13 +24,13 @@ pub(super) struct Cell<'a> {
 /// Why a place cannot hold what was read.
 #[derive(Debug, Clone)]
 pub(super) enum Problem<'a> {
-    /// Nobody has ever written it.
+    /// No operation has ever written it.
     Invented,
     /// It was written later, or surely not at all.
     TooSoon(&'a Operation),
     /// The first was surely replaced by the second before the read began.
     Stale(&'a Operation, &'a Operation),
-    /// This was surely there before the read began, and nobody has taken it away.
+    /// This was surely there before the read began, and no operation has removed it.
     Missing(&'a Operation),
 }
 

@@ -147,7 +147,8 @@ fn missing<'a>(
         }
         _ => false,
     };
-    // A persist speaks of the value of its time only: with other writes around it nobody knows of which.
+    // A persist speaks of the value of its time only: with other writes around it, the checker
+    // cannot tell which value that is.
     let all: Vec<Change<'_>> = possible.collect();
     let is_one = all.len() == 1;
     let all_live = all.iter().all(|change| {

@@ -68,7 +68,7 @@ fn check_unique(indexed: &[(&Operation, u64)], verdict: &mut Verdict) {
     }
 }
 
-/// One place of a key: its writes with their indexes, and those of which nobody knows.
+/// One place of a key: its writes with their indexes, and those whose index is unknown.
 #[derive(Default)]
 struct Place<'a> {
     /// By index: what it may be after that entry; several if the entry holds several.

@@ -17,7 +17,7 @@ use crate::check::history::Nanos;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Entry {
     pub(super) invoked: Nanos,
-    /// When it had taken effect; none if nobody knows.
+    /// When it had taken effect; none if that is unknown.
     pub(super) returned: Option<Nanos>,
     pub(super) step: Step,
     /// Its place among the operations of the key.

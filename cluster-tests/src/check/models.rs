@@ -22,7 +22,7 @@ pub(super) struct State {
     early: Nanos,
 }
 
-/// The extents of a value: it has an end, it has none, nobody knows. Plain values have none.
+/// The extents of a value: it has an end, it has none, or that is unknown. Plain values have none.
 const ENDS: u64 = 1;
 const STAYS: u64 = 2;
 const MAY_STAY: u64 = 3;
@@ -222,7 +222,7 @@ pub(super) fn parts(
 }
 
 /// Takes from the longest read where each value was appended: nothing takes values out again, so the list had grown just so.
-/// Without that, the search would try all orders of those whose outcome nobody knows.
+/// Without that, the search would try all orders of those whose outcome is unknown.
 /// An append that no read shows came when the list was longer than the longest of them.
 fn place_appends(entries: &mut Vec<Entry>, operations: &[&Operation]) {
     let reads = operations.iter().filter_map(|operation| match operation.answer() {
@@ -245,7 +245,7 @@ fn place_appends(entries: &mut Vec<Entry>, operations: &[&Operation]) {
     };
     let longest = longest.len() as u64;
     if entries.iter().all(|entry| u64::try_from(told(entry)).unwrap_or(0) <= longest) {
-        // What nobody has seen and no answer needs may be left out.
+        // An append that no read has seen and no answer needs may be left out.
         entries.retain(|entry| match entry.step {
             Step::Append { value, .. } => entry.returned.is_some() || lengths.contains_key(&value),
             _ => true,

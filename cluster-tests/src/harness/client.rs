@@ -42,7 +42,7 @@ impl Client {
     /// Connects to `address`.
     ///
     /// # Errors
-    /// When nobody accepts within [`REPLY_DEADLINE`].
+    /// When no server accepts within [`REPLY_DEADLINE`].
     pub async fn connect(address: SocketAddr) -> Outcome<Self> {
         let stream = tokio::time::timeout(REPLY_DEADLINE, TcpStream::connect(address))
             .await
@@ -52,7 +52,8 @@ impl Client {
         Ok(Self { stream, unread: Vec::new(), start: 0 })
     }
 
-    /// Connects to `address` with a small buffer of the system for what arrives, so that whoever stops reading is noticed soon.
+    /// Connects to `address` with a small buffer of the system for what arrives, so that a client
+    /// that stops reading is noticed soon.
     ///
     /// # Errors
     /// As [`Client::connect`].

@@ -18,9 +18,9 @@
 pub enum Effect {
     /// Surely none.
     None,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Unknown,
-    /// Nobody knows, and no workload should have provoked it.
+    /// The outcome is unknown, and no workload should have provoked it.
     Unexpected,
 }
 

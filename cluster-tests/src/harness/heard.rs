@@ -43,7 +43,7 @@ pub enum Heard {
 pub struct Loss {
     /// Where messages were lost: `slow` or `link`.
     pub cause: String,
-    /// How many, if anybody can know.
+    /// How many, if the count is known.
     pub count: Option<u64>,
     /// The id of the node that published them.
     pub publisher: Option<String>,

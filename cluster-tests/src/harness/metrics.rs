@@ -46,7 +46,7 @@ impl Counters {
         }
     }
 
-    /// Gives a sum, if anybody told it.
+    /// Gives a sum, if any node reported it.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<u64> {
         self.sums.get(name).copied()

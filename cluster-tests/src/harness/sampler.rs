@@ -39,7 +39,7 @@ impl Sampler {
     /// Looks at all `subjects`, as they are then, every so often; times count from `begun`.
     ///
     /// # Errors
-    /// When `/proc` is not that of this process, so that nobody can be looked at.
+    /// When `/proc` is not that of this process, so that the sampler can inspect no process.
     pub fn start(
         recorder: &Recorder,
         begun: Instant,

@@ -25,8 +25,8 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const CONNECTIONS: usize = 8;
 /// How long the last messages may take to every subscriber.
 const HEARD_DEADLINE: Duration = Duration::from_secs(20);
-/// After how long one that not everybody has heard is followed by another: a link that breaks takes along what was written to it,
-/// and it breaks up to some seconds after the cut that broke it has healed. That its loss is told is judged with all else.
+/// After how long one that not every subscriber has heard is followed by another: a link that breaks takes along what was written
+/// to it, and it breaks up to some seconds after the cut that broke it has healed. That its loss is told is judged with all else.
 const HEARD_AGAIN: Duration = Duration::from_secs(1);
 
 /// Reads every live key at every node.

@@ -352,7 +352,7 @@ impl Run<'_> {
     }
 }
 
-/// Gives each log of a node in which somebody panicked.
+/// Gives each log of a node in which a thread panicked.
 fn panics(folder: &Path) -> Outcome<Vec<String>> {
     let mut found = Vec::new();
     for entry in std::fs::read_dir(folder)? {

@@ -143,7 +143,7 @@ impl Team {
         if let Some(key) = old {
             spots.fading.push(key.clone());
             self.show(&spots);
-            // Nobody takes it any more once the run ends; then the key counts as live.
+            // No task receives it once the run ends; then the key counts as live.
             let (workload, team) = (self.workload, Arc::clone(self));
             drop(self.retired.try_send(Retired { workload, key, team }));
         }

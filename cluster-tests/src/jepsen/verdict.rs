@@ -55,7 +55,7 @@ impl End {
 
 /// Judges the lines of one key.
 pub(super) fn of_key(_workload: Workload, lines: &[Line]) -> Verdict {
-    // Processes behind a Redis port tell nobody that they had lost their session.
+    // Processes behind a Redis port tell no client that they had lost their session.
     check::check(lines, &Rules { sessions_are_told: false, ..Rules::default() })
 }
 

@@ -27,7 +27,7 @@ pub(super) enum Told {
     Reply(Reply),
     /// Surely no effect.
     Refused(String),
-    /// Nobody knows. The connection may go on only after an error reply.
+    /// The outcome is unknown. The connection may go on only after an error reply.
     Unknown { text: String, is_usable: bool },
     /// An error that no workload should provoke.
     Unexpected(String),

@@ -139,7 +139,8 @@ impl Meeting {
         self.nodes.remove(place).process.signal(Signal::Kill)
     }
 
-    /// Checks that all are in one cluster, which knows of all and of nobody else, and that what one has written all others read.
+    /// Checks that all are in one cluster, which knows of all and of no other node, and that what
+    /// one has written all others read.
     async fn is_one(&self) -> Outcome {
         let checked = wait_for("one cluster", FORM_DEADLINE, || async {
             let mut formations = Vec::new();

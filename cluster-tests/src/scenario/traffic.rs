@@ -1,8 +1,8 @@
-//! What a busy channel costs the nodes on which nobody listens to it.
+//! What a busy channel costs the nodes on which no client listens to it.
 //!
 //! Owns: the phases, the bytes between each two nodes in each of them. Does not own: counting bytes, which the kernel does (`network`),
 //! and the nodes (`metrics`). Invariant: before and after pruning the same messages go at the same rate, in one cluster; what
-//! flows when nobody publishes is measured, too, and told.
+//! flows when no client publishes is measured, too, and told.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

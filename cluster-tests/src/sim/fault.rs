@@ -15,7 +15,7 @@ pub enum Kind {
     Isolate,
     /// Two halves that do not hear each other.
     Halves,
-    /// A third that hears nobody else.
+    /// A third that hears no other node.
     MinorityThird,
     /// Each hears a majority, and no two the same one.
     MajoritiesRing,

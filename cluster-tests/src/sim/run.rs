@@ -42,7 +42,7 @@ pub struct Report {
     pub ok: u64,
     /// Those that surely had no effect.
     pub failed: u64,
-    /// Those of which nobody knows.
+    /// Those whose outcome is unknown.
     pub unknown: u64,
     /// Messages heard.
     pub heard: u64,

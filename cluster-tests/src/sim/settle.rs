@@ -234,7 +234,7 @@ impl LastWords {
         pending.complete(outcome, None, self.ground.moment());
     }
 
-    /// Publishes once everybody listens, and waits for what everybody publishes.
+    /// Publishes once every node listens, and waits for what every node publishes.
     async fn speak(&self, node: &Node) {
         let subscriber = node.subscriber();
         let Ok(subscription) = subscriber.subscribe(Kind::Channel, LAST_CHANNEL) else {

@@ -1,7 +1,7 @@
 //! What nodes say in their logs, with the virtual time and the machine in front.
 //!
-//! Owns the moment that stands in front of a line. Does not own the lines. Invariant: a run goes the same way whether somebody
-//! reads its log or not.
+//! Owns the moment that stands in front of a line. Does not own the lines. Invariant: a run goes the same way whether its log
+//! is read or not.
 
 use std::cell::Cell;
 use std::fmt;

@@ -108,7 +108,7 @@ async fn a_file_that_is_no_whole_backup_is_refused() -> Outcome {
     let (code, text) = refused(&cluster, &["--restore", &path, "--seed", "127.0.0.1:1"]).await?;
     assert_eq!(code, Some(2), "{text}");
     assert!(text.contains("node.seeds"), "{text}");
-    // Nobody answers there: no file, and none of the old one's name is touched.
+    // No node answers there: no file, and none of the old one's name is touched.
     let endpoint = cluster.nodes[0].http;
     cluster.nodes.clear();
     let path = cluster.folder.path().join("other");

@@ -205,7 +205,8 @@ async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome 
         secret_file: Some(secret_file),
         ..NodeOptions::default()
     };
-    // Gossip needs a moment to tell everybody of everybody; from then on, nothing may change.
+    // Gossip needs a moment to tell every node about all the others; from then on, nothing may
+    // change.
     for node in &cluster.nodes {
         wait_for("a full view", FORM_DEADLINE, || full_view(node)).await?;
     }

@@ -36,11 +36,11 @@ impl Caller {
 
     /// Tells whether the connection comes from this machine.
     pub(super) fn is_here(self) -> bool {
-        // Nobody else has the address of this machine.
+        // No other host has the address of this machine.
         self.address.is_loopback() || self.called == Some(self.address)
     }
 
-    /// Tells whether somebody at this machine asks, and not a site that a browser has open there.
+    /// Tells whether a user at this machine asks, and not a site that a browser has open there.
     pub(super) fn is_operator(self, headers: &HeaderMap) -> bool {
         self.is_local(headers) && has_plain_host(headers) && !is_foreign(headers)
     }

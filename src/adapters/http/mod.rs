@@ -54,7 +54,7 @@ pub struct Server {
 /// Why the port cannot open.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
-    /// Its address cannot be had: it is taken, or not of this machine. Somebody must change `http.listen`.
+    /// Its address cannot be had: it is taken, or not of this machine. The operator must change `http.listen`.
     #[error("cannot open the http port at {address}: {source}")]
     Bind {
         /// The address.

@@ -49,7 +49,7 @@ impl Served {
 }
 
 impl Driver {
-    /// Waits until the command is served, its time is up or somebody wakes the client, and writes the reply.
+    /// Waits until the command is served, its time is up or another client unblocks this one, and writes the reply.
     pub(super) async fn block(
         &mut self,
         operation: Operation,
@@ -190,7 +190,7 @@ impl Driver {
         let writes = match route {
             Route::Keyspace(spec) => spec.has("write") || matches!(spec.name, "eval" | "evalsha"),
             Route::Port(row) => match row.name {
-                // Nobody could end the pause.
+                // Otherwise no client could end the pause.
                 "client|pause" | "client|unpause" => return Ok(()),
                 "exec" => self.connection.transaction.as_ref().is_some_and(Transaction::writes),
                 name => matches!(name, "publish" | "spublish"),

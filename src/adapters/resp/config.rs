@@ -21,8 +21,8 @@ pub struct Config {
     /// The TCP address. Default `127.0.0.1:6379`. Port 0 takes any free one. An address that other machines reach is
     /// refused without a password.
     pub listen: SocketAddr,
-    /// The password of the user `default`. Default none: whoever reaches the address is that user. Better kept in
-    /// a file: see `password_file`.
+    /// The password of the user `default`. Default none: any client that reaches the address is that user. Better
+    /// kept in a file: see `password_file`.
     pub password: Option<Password>,
     /// A file that holds the password; spaces and line ends around it are left out. Default none. Beats `password`.
     pub password_file: Option<PathBuf>,

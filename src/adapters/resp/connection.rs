@@ -292,7 +292,7 @@ impl Connection {
         Ok(())
     }
 
-    /// Ends all subscriptions one by one: to drop the subscriber with very many would hold up everybody.
+    /// Ends all subscriptions one by one: to drop the subscriber with very many would hold up every other client.
     pub(super) async fn unlisten(&mut self) {
         let Some(subscriber) = &self.listening.subscriber else { return };
         for kind in [Kind::Channel, Kind::Pattern, Kind::Sharded] {

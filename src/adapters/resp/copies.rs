@@ -47,7 +47,8 @@ pub(super) async fn count(connection: &mut Connection, words: &[Bytes]) {
 }
 
 impl Driver {
-    /// Blocks the client until enough nodes have its writes, its time is up, or somebody wakes it.
+    /// Blocks the client until enough nodes have its writes, its time is up, or another client
+    /// unblocks it.
     pub(super) async fn await_copies(
         &mut self,
         words: &[Bytes],

@@ -22,7 +22,7 @@ use super::server::Shared;
 use crate::ids::NodeId;
 use crate::node::{Node, RedisEndpoint};
 
-/// The name that clients give their master when nobody has chosen another.
+/// The name that clients give their master unless the user has chosen another.
 const MASTER: &[u8] = b"mymaster";
 /// How many names of masters are remembered, and how long one may be.
 const NAMES_MAX: usize = 64;

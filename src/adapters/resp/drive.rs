@@ -328,7 +328,7 @@ impl Driver {
         self.flush_if_full().await
     }
 
-    /// Waits until messages reach everybody and come from everybody: only then is a subscription what it says.
+    /// Waits until messages reach every node and come from every node: only then is a subscription what it says.
     pub(super) async fn await_sync(&mut self) -> Result<(), End> {
         if !self.is_in_sync {
             self.flush().await?;
@@ -344,7 +344,7 @@ impl Driver {
         mut words: Vec<Bytes>,
         is_silent: bool,
     ) -> Result<(), End> {
-        // Whoever gets the message must see what was written before it.
+        // A subscriber that gets the message must see what was written before it.
         if !self.batch.requests.is_empty() {
             self.flush().await?;
         }

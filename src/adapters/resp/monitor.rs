@@ -60,7 +60,7 @@ impl Monitors {
         Monitor { monitors: Arc::clone(self), feed }
     }
 
-    /// Tells whether anybody wants to see commands.
+    /// Tells whether any client wants to see commands.
     pub(super) fn is_any(&self) -> bool {
         self.count.load(Ordering::Relaxed) > 0
     }

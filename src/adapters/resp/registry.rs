@@ -108,12 +108,12 @@ impl Registry {
         Some(Seat { registry: Arc::clone(self), card })
     }
 
-    /// Finds a connection that nobody has ended.
+    /// Finds a connection that has not been killed.
     pub(super) fn find(&self, id: u64) -> Option<Arc<Card>> {
         self.inner.lock().cards.get(&id).filter(|card| !card.is_killed()).cloned()
     }
 
-    /// All that nobody has ended, in the order of their ids.
+    /// All connections that have not been killed, in the order of their ids.
     pub(super) fn all(&self) -> Vec<Arc<Card>> {
         self.inner.lock().cards.values().filter(|card| !card.is_killed()).cloned().collect()
     }
@@ -169,7 +169,7 @@ impl Card {
         self.kill.notify_one();
     }
 
-    /// Waits until somebody ends this connection. Only its own task waits.
+    /// Waits until this connection is killed. Only its own task waits.
     pub(super) async fn killed(&self) {
         while !self.is_killed() {
             self.kill.notified().await;

@@ -52,7 +52,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
 
 const TOO_MANY: &[u8] = b"-ERR max number of clients reached\r\n";
 
-/// Why the port cannot open. Somebody must change the configuration.
+/// Why the port cannot open. The operator must change the configuration.
 #[derive(Debug, thiserror::Error)]
 pub enum Error {
     /// The address cannot be had: it is taken, or not of this machine.
@@ -119,7 +119,8 @@ pub(super) struct Shared {
     handshakes: Option<Handshakes>,
 }
 
-/// Where clients come in. The unix socket closes first, so that whoever gets the TCP port next finds both free.
+/// Where clients come in. The unix socket closes first, so that the process that gets the TCP port
+/// next finds both free.
 struct Listeners {
     unix: Option<UnixPort>,
     tcp: TcpListener,

@@ -1,6 +1,7 @@
 //! The unix socket of the Redis port: its file and its listener.
 //!
-//! Invariants: nobody can connect before the file has its permissions; only a socket on which nobody listens is replaced.
+//! Invariants: no client can connect before the file has its permissions; only a socket on which no
+//! process listens is replaced.
 
 #[cfg(not(unix))]
 pub(super) use self::absent::{UnixPort, UnixStream};

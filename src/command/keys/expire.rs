@@ -34,7 +34,7 @@ pub enum Expiry {
 
 impl Expiry {
     /// Redis adds its clock to a relative time and refuses a sum beyond 63 bits. A parser has no clock, so it takes one
-    /// of the year 2039; the difference is seen by nobody who asks for less than 290 million years.
+    /// of the year 2039; a client sees no difference if it asks for less than 290 million years.
     const CLOCK_MAX: i64 = 1 << 41;
 
     /// Checks an amount of time as the EXPIRE family does; `name` is for the error.

@@ -288,7 +288,7 @@ impl ListCommand {
     }
 
     /// How long a client is ready to wait; `None` is for ever, and for a command that does not wait. The keyspace does not
-    /// look at it: whoever serves the client measures the time and sends [`ListCommand::EndWait`].
+    /// look at it: the code that serves the client measures the time and sends [`ListCommand::EndWait`].
     #[must_use]
     pub const fn timeout(&self) -> Option<Duration> {
         if let Self::Blocking(command) | Self::Claim(command) = self {

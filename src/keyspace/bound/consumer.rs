@@ -31,7 +31,8 @@ impl Reader<'_> {
 }
 
 impl Writer<'_> {
-    /// Somebody has just read as this consumer: it is bound to that one now, or to nobody.
+    /// A client has just read as this consumer. The consumer is now bound to that read's owner, if
+    /// it has one.
     pub(crate) fn bind_consumer(&mut self, key: &Bytes, group: &Bytes, consumer: &Bytes) {
         if !self.is_plain() {
             self.bind_value(key, Some(&element(group, consumer)));

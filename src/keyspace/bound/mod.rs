@@ -52,8 +52,8 @@ impl Keyspace {
         counts
     }
 
-    /// Who owns what of a key: the key itself, or its fields and members. Empty when it stays whoever ends. Cost: O(what is bound
-    /// of the key).
+    /// Who owns what of a key: the key itself, or its fields and members. Empty when no part of it ends with an owner. Cost:
+    /// O(what is bound of the key).
     #[must_use]
     pub fn owners(&self, database: u8, key: &[u8]) -> Vec<(Option<Bytes>, Vec<Owner>)> {
         let stakes = self.bound.behind(database, key).into_iter().flatten();
@@ -99,7 +99,7 @@ impl Keyspace {
         count
     }
 
-    /// A writer for what no client asks: nothing that it writes is bound, and nobody waits.
+    /// A writer for what no client asks: nothing that it writes is bound, and no client waits.
     pub(super) const fn writer(&mut self, database: u8) -> Writer<'_> {
         Writer { keyspace: self, database, session: None, owner: None, waiter: None }
     }
@@ -166,7 +166,7 @@ impl Writer<'_> {
         Spot { database: self.database, key: key.clone(), element: element.cloned() }
     }
 
-    /// The string or the field has just been written: it is the writer's now, or nobody's.
+    /// The string or the field has just been written: it is the writer's now, or has no owner.
     pub(super) fn bind_value(&mut self, key: &Bytes, field: Option<&Bytes>) {
         if self.is_plain() {
             return;
@@ -182,7 +182,7 @@ impl Writer<'_> {
         }
     }
 
-    /// Puts a string behind a key, whatever stood there: it is the writer's now, or nobody's.
+    /// Puts a string behind a key, whatever stood there: it is the writer's now, or has no owner.
     pub(super) fn put_text(&mut self, key: &Bytes, text: Text, deadline: Option<Deadline>) {
         let stakes = self.owner.and_then(|_| self.keyspace.bound.behind(self.database, key));
         let stake = stakes.and_then(|stakes| stakes.get(&None));
@@ -291,7 +291,7 @@ impl Writer<'_> {
             (None, Some(owner)) if is_new => {
                 bound.put(spot, Stake::Held(BTreeSet::from([owner])));
             }
-            // It is there with nobody's end.
+            // It stays, whichever owner ends.
             (None, Some(_)) | (Some(Stake::Owned(_) | Stake::Shares { .. }) | None, _) => {}
         }
     }

@@ -120,7 +120,7 @@ impl<T: Copy> Ranks<T> {
                 None
             }
             Self::Leaf(items) => {
-                // Whoever comes in order leaves full leaves behind.
+                // Inserts in ascending order leave full leaves behind.
                 let half = if rank >= LEAF { LEAF } else { LEAF / 2 };
                 let mut behind = Self::Leaf(items.split_off(half));
                 let (part, rank) =

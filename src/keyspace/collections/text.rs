@@ -43,7 +43,7 @@ impl Text {
         }
     }
 
-    /// The bytes to be changed: long ones that nobody else holds can be written in place.
+    /// The bytes to be changed: long ones that are not shared can be written in place.
     pub(crate) fn into_bytes(self) -> Bytes {
         if let Repr::Long(bytes) = self.0 { Arc::unwrap_or_clone(bytes) } else { self.bytes() }
     }
@@ -71,7 +71,7 @@ impl From<Bytes> for Text {
 
 impl From<&Bytes> for Text {
     fn from(bytes: &Bytes) -> Self {
-        // To clone short ones would give them a counter that nobody needs.
+        // To clone short ones would give them a needless counter.
         if bytes.len() < LONG { bytes[..].into() } else { bytes.clone().into() }
     }
 }

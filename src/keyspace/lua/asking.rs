@@ -2,8 +2,8 @@
 //! that are still open.
 //!
 //! `command/subscribers.rs` describes the exchange. A script that lacks an answer goes on as if
-//! nobody listened, so that one run finds many questions. Invariant: such a run is undone, with the
-//! whole request that it belongs to.
+//! no subscriber listened, so that one run finds many questions. Invariant: such a run is undone,
+//! with the whole request that it belongs to.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

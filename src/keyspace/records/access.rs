@@ -172,8 +172,8 @@ impl Writer<'_> {
         self.keyspace.notifications.note(self.database, key, what);
     }
 
-    /// Puts a value behind a key, whatever stood there, with the given deadline; it is bound to nobody. A deadline that
-    /// has passed leaves the key absent.
+    /// Puts a value behind a key, whatever stood there, with the given deadline; it is bound to no owner. A deadline
+    /// that has passed leaves the key absent.
     pub(crate) fn put(&mut self, key: &Bytes, value: Value, deadline: Option<Deadline>) {
         if deadline.is_some_and(|deadline| self.clocks().has_passed(deadline)) {
             self.delete_quietly(key);

@@ -36,7 +36,7 @@ pub(crate) struct Database {
     pub(crate) shards: Vec<Arc<Shard>>,
     len: usize,
     pub(crate) census: Census,
-    /// The size of all records. Whoever edits a value in place notes the change here.
+    /// The size of all records. Code that edits a value in place notes the change here.
     pub(crate) footprint: Footprint,
     /// Every key that has a deadline. Shared with a fork until one of them changes it.
     pub(crate) deadlines: Arc<Deadlines>,

@@ -124,7 +124,7 @@ impl Writer<'_> {
         Ok(Reply::count(added.unwrap_or(0)))
     }
 
-    /// The same, member by member, because each may be new, held by others or there with nobody's end.
+    /// The same, member by member, because each may be new, held by others or present without an owner.
     fn set_add_bound(&mut self, key: &Bytes, members: &[Bytes]) -> Result<Reply, Error> {
         let mut added = 0_usize;
         for member in members {

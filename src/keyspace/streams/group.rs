@@ -219,7 +219,7 @@ impl Group {
         self.pending.iter_from(self.len().checked_sub(1)?).next()
     }
 
-    /// Makes an entry pending for a consumer, whoever had it before.
+    /// Makes an entry pending for a consumer, whichever consumer had it before.
     pub(crate) fn put(&mut self, pending: Pending) {
         let (rank, before) = (self.rank(pending.id), self.get(pending.id));
         match before {

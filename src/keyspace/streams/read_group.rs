@@ -43,7 +43,7 @@ pub(crate) fn enter(group: &mut Group, name: &Bytes, now: Timestamp) -> (u64, bo
 }
 
 impl Writer<'_> {
-    /// Binds a consumer that has just read to whoever asked.
+    /// Binds a consumer that has just read to the owner of the request.
     pub(crate) fn bind_reader(&mut self, read: &GroupRead) {
         read.keys.iter().for_each(|key| self.bind_consumer(key, &read.group, &read.consumer));
     }

@@ -251,7 +251,7 @@ impl Writer<'_> {
     }
 }
 
-/// The bytes of a value, to be changed and with space for `length`: its own if nobody else holds them, else a copy.
+/// The bytes of a value, to be changed and with space for `length`: its own if they are not shared, else a copy.
 pub(crate) fn writable(text: &mut Bytes, length: usize) -> BytesMut {
     std::mem::take(text).try_into_mut().unwrap_or_else(|shared| {
         let mut copy = BytesMut::with_capacity(length);

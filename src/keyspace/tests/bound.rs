@@ -433,7 +433,7 @@ fn what_is_exchanged_stays_with_its_owner() {
     ];
     assert_eq!(log.exchange(b, &fields), Reply::Integer(2));
     log.expect(b, NONE, &[("HMGET h mine other free no", "*[$2, $1, $2, nil]")]);
-    // A share of what is no number any more would be nobody's.
+    // A share of what is no number any more would have no owner.
     assert_eq!(log.exchange(b, &[("sum", "1", Some("text"))]), Reply::Integer(1));
     let twice = [("free", "2", Some("3")), ("free", "2", None), ("free", "3", None)];
     assert_eq!(log.exchange(b, &twice), Reply::Integer(1), "each field once");

@@ -19,7 +19,7 @@ use crate::keyspace::sorted_sets::members::SortedSet;
 use crate::keyspace::{Keyspace, Owner};
 
 impl Writer<'_> {
-    /// Takes what there is; else waits, or replies at once that there is nothing if nobody can wait.
+    /// Takes what there is; else waits, or replies at once that there is nothing if the caller cannot wait.
     pub(crate) fn blocking(&mut self, command: &BlockingCommand) -> Result<Reply, Error> {
         let taken = self.take_for(command, command.sources())?;
         if let BlockingCommand::ReadGroup { read, .. } = command {

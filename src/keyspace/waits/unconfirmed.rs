@@ -45,7 +45,7 @@ pub(crate) enum PoppedElements {
 pub(crate) struct PoppedMember {
     pub(crate) member: Bytes,
     pub(crate) score: f64,
-    /// To whom it was bound. When the last of them ends, it does not go back. None if it was bound to nobody.
+    /// To whom it was bound. When the last of them ends, it does not go back. None if it was bound to no owner.
     pub(crate) holders: BTreeSet<Owner>,
 }
 
@@ -95,7 +95,7 @@ impl Keyspace {
         back.fold(0, usize::saturating_add)
     }
 
-    /// Lets go of members that were bound to nobody but owners who have ended now: they would have left their sorted set too.
+    /// Lets go of members that were bound only to owners that have ended now: they would have left their sorted set too.
     pub(in crate::keyspace) fn release_held(&mut self, is_gone: impl Fn(&Owner) -> bool) {
         for taken in self.unconfirmed.values_mut() {
             if let PoppedElements::Members(members) = &mut taken.held

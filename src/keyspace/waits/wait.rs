@@ -120,8 +120,8 @@ impl Waits {
         self.waits.iter().filter(|(_, wait)| wait.confirms).map(|(id, _)| *id)
     }
 
-    /// Notes that a list or a sorted set has come to be, if anybody waits for it. Pushes to one that is there change nothing, as in Redis
-    /// (`signalKeyAsReady` of 7.0): so lists are served in the order in which they came to be.
+    /// Notes that a list or a sorted set has come to be, if any client waits for it. Pushes to one that is there change nothing, as in
+    /// Redis (`signalKeyAsReady` of 7.0): so lists are served in the order in which they came to be.
     pub(crate) fn mark_ready(&mut self, database: u8, key: &Bytes) {
         if self.waits.is_empty() {
             return;

@@ -22,7 +22,7 @@ pub(super) struct Cache {
 struct Entry {
     field: Bytes,
     value: Bytes,
-    /// None for what is no row: it is passed over, so that it harms nobody else.
+    /// None for what is no row: it is passed over, so that it harms no other row.
     row: Option<Row>,
     /// See [`Row::marks`]. Here, so that a row which lacks a text is not touched.
     marks: u128,

@@ -175,7 +175,7 @@ pub struct Listing {
     pub clients: u32,
     /// How many there may be; none if there is no limit, which is `null` in the text.
     pub max_clients: Option<u32>,
-    /// Whether nobody may join any more.
+    /// Whether the room is closed to new clients.
     pub locked: bool,
     /// Whether it is found by its id only.
     pub private: bool,

@@ -32,16 +32,16 @@ pub struct RedisConfig {
     pub database: Option<u16>,
     /// The certificate, as PEM, that the server's is signed with. Default none: what the system trusts. Needs `rediss://`.
     pub root_certificate: Option<String>,
-    /// How long a call is tried again that nobody took, or that may be done twice, while the server cannot be reached. Default
-    /// 10 s; time in which the whole process was stopped does not count. Raised: callers wait longer before they hear that
-    /// the server is down. Lowered: a restart of the server fails calls.
+    /// How long the presence retries a call that the server did not accept, or that is safe to repeat, while the server cannot
+    /// be reached. Default 10 s; time in which the whole process was stopped does not count. Raised: callers wait longer
+    /// before they hear that the server is down. Lowered: a restart of the server fails calls.
     #[serde(with = "crate::time::duration_text")]
     pub patience: Duration,
     /// How long a try to connect may take. Default 5 s. Raised: a server that does not answer is held on to for longer.
     /// Lowered: a slow network is not overcome.
     #[serde(with = "crate::time::duration_text")]
     pub connect_timeout: Duration,
-    /// How long a reply may take before nobody knows whether the command was done, and how long the connection for messages
+    /// How long a reply may take before the command's outcome counts as unknown, and how long the connection for messages
     /// may be silent before it is asked for a sign of life, and then before it is taken for broken. Default 10 s. Raised: a
     /// server that hangs holds callers longer, and a broken connection is found later. Lowered: a slow command fails.
     #[serde(with = "crate::time::duration_text")]

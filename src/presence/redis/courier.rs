@@ -28,7 +28,7 @@ const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_s
 /// How many topics one SUBSCRIBE has.
 const TOGETHER_MAX: usize = 500;
 
-/// The topics that somebody listens to, each with whether the server knows.
+/// The topics that a subscriber listens to, each with whether the server knows.
 #[derive(Debug, Default)]
 struct Topics {
     wanted: Mutex<BTreeMap<Bytes, watch::Sender<bool>>>,
@@ -73,7 +73,7 @@ impl Upstream for Courier {
         async move {
             let mut patience = Patience::new(most);
             match patience.bound(known.wait_for(|known| *known)).await {
-                // When nobody wants it any more, nothing is missed.
+                // When no subscriber wants it any more, nothing is missed.
                 Some(_known_or_gone) => Ok(()),
                 None => {
                     let text = "TRYAGAIN the server does not confirm the subscription".to_owned();
@@ -166,7 +166,7 @@ impl Task {
                 message = timeout(self.silence_max, stream.next()) => match message {
                     Ok(Some(message)) => self.hand_over(&message),
                     Ok(None) => return Ok(()),
-                    // Nobody has said anything for long: is it there at all?
+                    // The server has been silent for long: is it there at all?
                     Err(_silence) => match timeout(self.silence_max, sink.ping::<redis::Value>()).await {
                         Ok(pong) => drop(pong?),
                         Err(_silence) => return Ok(()),

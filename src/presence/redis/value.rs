@@ -17,7 +17,7 @@ pub(super) enum Outcome {
     Replied(Reply),
     /// Surely not done, and may be if it is asked again.
     Later(String),
-    /// Nobody knows: the connection broke, or the reply did not come.
+    /// The outcome is unknown: the connection broke, or the reply did not come.
     Unknown(String),
 }
 

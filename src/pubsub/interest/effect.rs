@@ -111,7 +111,7 @@ impl State {
         }
     }
 
-    /// Takes in what happened to the interest, where nobody is to blame and nothing is left to the caller.
+    /// Takes in what happened to the interest, where no peer is to blame and nothing is left to the caller.
     pub(crate) fn note(&mut self, event: Event<'_>) {
         let actions = self.interest.handle(event);
         // Such events neither acknowledge nor refuse anything.
@@ -159,7 +159,7 @@ impl State {
         self.note(Event::Forgotten(publisher));
     }
 
-    /// Tells every subscriber that publishers may have come and gone of which nobody here knows.
+    /// Tells every subscriber that publishers unknown to this node may have come and gone.
     pub(crate) fn tell_of_strangers(&self) {
         self.table.listening().for_each(|listener| listener.queue.lost(Cause::Links, None));
     }
@@ -181,8 +181,8 @@ impl State {
         Some((ticket, done))
     }
 
-    /// Takes in a message that reached nobody; adds what is to be pruned at its publisher to `prunes`, which are to be said under
-    /// the same lock.
+    /// Takes in a message that reached no subscriber; adds what is to be pruned at its publisher to `prunes`, which are to be
+    /// said under the same lock.
     pub(crate) fn unwanted(
         &mut self,
         publisher: NodeId,
@@ -199,7 +199,8 @@ impl State {
             Event::Unwanted { publisher, kind, channel }
         });
         if actions.iter().any(|action| matches!(action, Action::Graft { .. })) {
-            // What is to be grafted may be among them: said behind its graft, a prune would hold though nobody notes it.
+            // What is to be grafted may be among them: said behind its graft, a prune would hold
+            // though this node has no note of it.
             self.prune(publisher, std::mem::take(prunes));
         }
         // Such an event neither acknowledges nor refuses anything.
@@ -207,8 +208,8 @@ impl State {
         prunes.extend(outcome.prunes);
     }
 
-    /// Says to a publisher what nobody here listens to. To be called under the lock in which that was found, so that no graft
-    /// overtakes it.
+    /// Says to a publisher what no subscriber here listens to. To be called under the lock in which that was found, so that
+    /// no graft overtakes it.
     pub(crate) fn prune(&self, publisher: NodeId, names: Vec<Name>) {
         if !names.is_empty()
             && let Some(way_back) = self.ways_back.get(&publisher)
@@ -218,7 +219,7 @@ impl State {
         }
     }
 
-    /// Tells whether somebody here listens to a channel.
+    /// Tells whether a subscriber here listens to a channel.
     fn is_wanted(&self, kind: Kind, channel: &[u8]) -> bool {
         let mut is_wanted = false;
         self.table.matching(kind, channel, |_| is_wanted = true);

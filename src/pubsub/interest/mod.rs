@@ -7,7 +7,7 @@
 //!
 //! ```text
 //!  publisher                                                      listener
-//!  message ───────────────────────────────────────────────────►   nobody wants it, for the n-th time
+//!  message ───────────────────────────────────────────────────►   no subscriber wants it, for the n-th time
 //!          ◄───────────────────────────────────────── Prune ───   noted first, then said
 //!  withholds it …                                                 subscribe: it is noted, so
 //!          ◄─────────────────────────────────────── Graft id ──   wait
@@ -67,15 +67,15 @@ pub(super) enum Event<'a> {
     Closed { publisher: NodeId, is_clean: bool },
     /// A publisher whose stream has ended will not open another one.
     Forgotten(NodeId),
-    /// A message came from this publisher to nobody.
+    /// A message from this publisher reached no subscriber.
     Unwanted { publisher: NodeId, kind: Kind, channel: &'a [u8] },
     /// The same, and the publisher waits long for its count: the channel is pruned at once.
     Awaited { publisher: NodeId, kind: Kind, channel: &'a [u8] },
     /// A publisher says that it has forgotten the prunes of a graft.
     Acknowledged { publisher: NodeId, id: u64 },
-    /// Somebody on this node has subscribed, and stands in the table.
+    /// A subscriber on this node has subscribed, and stands in the table.
     Subscribed { subscriber: SubscriberId, kind: Kind, name: &'a [u8] },
-    /// Nobody waits by this ticket any more.
+    /// No subscriber waits by this ticket any more.
     GivenUp(Ticket),
     /// This subscriber is gone.
     Dropped(SubscriberId),
@@ -86,9 +86,9 @@ pub(super) enum Event<'a> {
 pub(super) enum Action {
     /// Put this on the peer stream, behind all that waits there, or break the stream.
     Acknowledge { peer: NodeId, id: u64 },
-    /// Say on the way back of the publisher's stream that nobody listens to this.
+    /// Say on the way back of the publisher's stream that no subscriber listens to this.
     Prune { publisher: NodeId, name: Name },
-    /// Say there that somebody will, or break the stream.
+    /// Say there that a subscriber will listen, or break the stream.
     Graft { publisher: NodeId, id: u64, names: Vec<Name> },
     /// The subscription is in effect only when this ticket has resolved.
     Wait(Ticket),

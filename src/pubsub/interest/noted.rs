@@ -87,7 +87,8 @@ impl Noted {
         self.last_number
     }
 
-    /// A newer stream withholds nothing; what was withheld on a broken one before it, nobody knows.
+    /// A newer stream withholds nothing; this node cannot know what an earlier, broken one
+    /// withheld.
     pub(super) fn opened(&mut self, publisher: NodeId) -> Vec<Action> {
         self.forget_notes(publisher);
         let mut actions = Vec::new();
@@ -178,7 +179,7 @@ impl Noted {
         actions
     }
 
-    /// Grafts some channels that nobody waits for, unless that is under way.
+    /// Grafts some channels that no subscriber waits for, unless that is under way.
     fn make_space(&mut self) -> Vec<Action> {
         if self
             .grafts

@@ -76,7 +76,7 @@ impl PeerPrunes {
         }
     }
 
-    /// Forgets a channel that nobody has published to for the longest, or nearly so.
+    /// Forgets the channel that this node published to least recently, or nearly so.
     fn forget_one(&mut self) {
         for _ in 0..SPARED_MAX {
             let Some((_, pruners)) = self.channels.get_index(self.hand) else {

@@ -46,7 +46,7 @@ pub(crate) struct Arrival {
 /// Messages that are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Gap {
-    /// How many; none when nobody knows, and perhaps none at all.
+    /// How many; none when the count is unknown, and perhaps none at all.
     pub(crate) count: Option<u64>,
 }
 

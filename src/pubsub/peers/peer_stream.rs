@@ -29,7 +29,7 @@ use crate::transport::{
     self, Class, FrameReceiver, FrameSender, Peer, Purpose, TERMS_SINCE, Transport,
 };
 
-/// What streams of this module are for. Messages belong to no group and no formation.
+/// What streams of this module are for. Messages belong to no group and no incarnation.
 pub(crate) const PURPOSE: Purpose =
     Purpose { class: Class::Publish, group: GroupId(0), formation: FormationId::NONE };
 
@@ -63,7 +63,7 @@ pub(crate) struct PeerStream {
     directs_replies: bool,
     /// How many streams were opened.
     pub(crate) streams: u64,
-    /// How many messages were not sent because nobody at the peer listens.
+    /// How many messages were not sent because no subscriber at the peer listens.
     pub(crate) withheld: u64,
     /// Which stream is open, or was the last one.
     pub(crate) attempt: u64,

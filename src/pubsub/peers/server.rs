@@ -24,7 +24,7 @@ use crate::transport::{FrameReceiver, FrameSender, Inbound, Remote};
 const ANSWERS_MAX: u64 = 32 * 1024 * 1024;
 /// How long a stream may take until its hello is there.
 const HELLO_MAX: Duration = Duration::from_secs(3);
-/// A publisher with a longer round trip is not left to wait for a count of nobody twice.
+/// A publisher with a longer round trip is not left to wait for a count of zero twice.
 const FAR: Duration = Duration::from_millis(25);
 /// How many frames are taken in under one lock.
 const BATCH_MAX: usize = 128;
@@ -255,7 +255,8 @@ impl Reader<'_> {
         Ok(())
     }
 
-    /// Delivers the peer's messages to one channel. When nobody wants one for the n-th time, its name is to be pruned.
+    /// Delivers the peer's messages to one channel. When no subscriber wants one for the n-th time,
+    /// its name is to be pruned.
     fn deliver(&self, state: &mut State, batch: &mut FrameBatch) {
         let FrameBatch { run, reached, counts, names, .. } = batch;
         let Some(&Publication { kind, .. }) = run.first() else { return };

@@ -80,9 +80,9 @@ pub(crate) enum Control {
     Sought { id: u64, is_here: bool },
     /// There will be no reply to a request.
     Refused { id: u64, refusal: frame::Refusal },
-    /// Nobody here listens to these channels: do not send what is published to them.
+    /// No subscriber here listens to these channels: do not send what is published to them.
     Prune { names: Vec<Name> },
-    /// Somebody here is about to listen to these: send it again from now on, and say so.
+    /// A subscriber here is about to listen to these: send it again from now on, and say so.
     Graft { id: u64, names: Vec<Name> },
     /// What is published from now on to the channels of that graft comes by this peer stream. `attempt` is that of the stream
     /// by which the graft came; on any other stream this says nothing.
@@ -109,7 +109,7 @@ pub(crate) struct Hello {
 /// What a node may be asked about its own subscribers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Question {
-    /// Which names somebody listens to.
+    /// Which names have a subscriber.
     Names { kind: Kind, pattern: Option<Bytes> },
     /// How many listen to each of these.
     Counts { kind: Kind, channels: Vec<Bytes> },

@@ -25,7 +25,7 @@ use crate::pubsub::{Error, Kind, Reach};
 const ATTACH_AGAIN: Duration = Duration::from_millis(250);
 
 impl Hub {
-    /// Gives the names that somebody in the cluster listens to, in order, and whether every peer has answered.
+    /// Gives the names that a subscriber in the cluster listens to, in order, and whether every peer has answered.
     pub(crate) async fn names(
         self: &Arc<Self>,
         kind: Kind,
@@ -54,7 +54,7 @@ impl Hub {
         channels: Vec<Bytes>,
     ) -> Vec<Reach> {
         let limit = self.config.name_limit();
-        // Nobody listens to a name that is too long, and a name asked twice is counted once.
+        // No subscriber listens to a name that is too long, and a name asked twice is counted once.
         let names = channels.iter().filter(|name| name.len() as u64 <= limit).cloned();
         let names: BTreeSet<Bytes> = names.collect();
         let (mut counts, mut is_whole) = (BTreeMap::<Bytes, u64>::new(), true);

@@ -19,7 +19,7 @@ pub(crate) struct Gather<A> {
 #[derive(Debug)]
 struct Wait<A> {
     sum: A,
-    /// Whether nobody who was to be asked is missing so far.
+    /// Whether no peer that was to be asked is missing so far.
     is_whole: bool,
     left: BTreeSet<NodeId>,
     done: oneshot::Sender<Gathered<A>>,
@@ -60,7 +60,8 @@ impl<A> Gather<A> {
         receiver
     }
 
-    /// Takes an answer, or a piece of one if it is not the last. What nobody waits for is ignored.
+    /// Takes an answer, or a piece of one if it is not the last. An answer that no query waits for
+    /// is ignored.
     pub(crate) fn answered(
         &mut self,
         id: u64,

@@ -19,7 +19,7 @@ pub struct Reach {
 }
 
 impl Reach {
-    /// Tells whether there surely was nobody.
+    /// Tells whether there surely was no subscriber.
     #[must_use]
     pub const fn is_nobody(self) -> bool {
         self.count == 0 && self.is_whole
@@ -57,7 +57,7 @@ impl PubSub {
         Arc::clone(self.hub()).subscriber_counts(kind, channels).await
     }
 
-    /// Tells whether anybody on this node listens to a channel by its name.
+    /// Tells whether any subscriber on this node listens to a channel by its name.
     #[must_use]
     pub fn is_heard_here(&self, kind: Kind, channel: &[u8]) -> bool {
         self.hub().state().table.listeners(kind, channel) > 0

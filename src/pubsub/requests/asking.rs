@@ -50,7 +50,7 @@ pub(in crate::pubsub) enum ResponderSite {
 /// What happens around requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::pubsub) enum Event {
-    /// Somebody on this node asks.
+    /// A caller on this node asks.
     Asked { id: u64, channel: Bytes, payload: Bytes },
     /// Who asked waits no longer.
     GivenUp { id: u64 },
@@ -104,7 +104,7 @@ struct Request {
     channel: Bytes,
     payload: Bytes,
     stage: Stage,
-    /// Peers that had nobody when the request reached them. None of them gets it again.
+    /// Peers that had no responder when the request reached them. None of them gets it again.
     refused: BTreeSet<NodeId>,
 }
 
@@ -194,7 +194,7 @@ impl Asking {
         Some(request)
     }
 
-    /// Ends a request that is at `place`. Anything else is an answer that nobody waits for.
+    /// Ends a request that is at `place`. Anything else is an answer that no caller waits for.
     fn end(
         &mut self,
         place: ResponderSite,
@@ -237,7 +237,7 @@ impl Asking {
         self.end(place, id, Err(error))
     }
 
-    /// Finds another place for a request that the last one has nobody for.
+    /// Finds another place for a request that the last one has no responder for.
     fn go_on(&mut self, id: u64) -> Vec<Action> {
         let Some(request) = self.requests.get(&id) else { return Vec::new() };
         let routed = self.routes.get(&request.channel);
@@ -291,7 +291,7 @@ impl Asking {
         self.settle(id)
     }
 
-    /// Ends a request that nobody is left to ask for.
+    /// Ends a request when no peer is left to ask.
     fn settle(&mut self, id: u64) -> Vec<Action> {
         let is_over =
             |request: &Request| matches!(&request.stage, Stage::Seeking(left) if left.is_empty());

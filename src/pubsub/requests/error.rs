@@ -11,7 +11,7 @@ use crate::ids::NodeId;
 /// Why a request has no reply.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// Nobody in the cluster responds to this channel: this node and every linked peer have said so. Go elsewhere.
+    /// This channel has no responder in the cluster: this node and every linked peer have said so. Go elsewhere.
     #[error("no responders")]
     NoResponders,
     /// The process of the responder has died, or the link to it broke. It may have done what it was asked.

@@ -19,7 +19,7 @@ pub(in crate::pubsub) const REPLY: u8 = 3;
 /// A request on its way to another node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in crate::pubsub) struct Request {
-    /// The stream that it is meant for. On another one, whoever asked knows already that it was lost.
+    /// The stream that it is meant for. On another one, the asking node knows already that it was lost.
     pub(in crate::pubsub) attempt: u64,
     /// What the reply is to be marked with.
     pub(in crate::pubsub) id: u64,
@@ -37,9 +37,9 @@ pub(in crate::pubsub) struct Reply {
 /// Why there is no reply to a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::pubsub) enum Refusal {
-    /// Nobody responds to the channel here; nobody has got the request.
+    /// The channel has no responder here, so the request was not delivered.
     Nobody,
-    /// Those who respond have too much to do; nobody has got the request.
+    /// The responders are too busy; none of them got the request.
     Busy { waiting: u64, limit: u64, is_bytes: bool },
     /// The responder has dropped the request.
     Declined,

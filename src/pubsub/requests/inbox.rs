@@ -38,7 +38,7 @@ pub(super) struct QueuedRequest {
 /// Where the reply goes.
 #[derive(Clone, Debug)]
 pub(super) enum Origin {
-    /// To somebody on this node.
+    /// To a caller on this node.
     Here { id: u64 },
     /// To a peer, on the way back of the stream that the request came by.
     Peer { answers: Arc<Outbox>, id: u64 },

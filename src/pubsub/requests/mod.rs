@@ -66,7 +66,7 @@ impl Requests {
         }
     }
 
-    /// Tells whether somebody here responds to a channel.
+    /// Tells whether a channel has a responder on this node.
     pub(super) fn has(&self, channel: &[u8]) -> bool {
         self.responders.has(channel)
     }

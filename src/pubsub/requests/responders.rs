@@ -106,7 +106,7 @@ impl Responders {
         }
     }
 
-    /// Tells whether somebody here responds to a channel.
+    /// Tells whether a channel has a responder on this node.
     pub(super) fn has(&self, channel: &[u8]) -> bool {
         self.channels.contains_key(channel)
     }

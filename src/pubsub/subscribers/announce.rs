@@ -47,8 +47,8 @@ impl PubSub {
     }
 
     /// Lets each subscriber of this node know, as [`Cause::Keyspace`], that messages were not announced to channels that begin
-    /// with one of `prefixes`, if it listens to a channel or by a pattern that may be meant: how many, or none when nobody
-    /// knows. Cost: O(subscriptions of this node).
+    /// with one of `prefixes`, if it listens to a channel or by a pattern that may be meant: how many, or none when the count
+    /// is unknown. Cost: O(subscriptions of this node).
     pub fn announce_lost(&self, prefixes: &[&[u8]], count: Option<u64>) {
         let state = self.hub().state();
         let meant = state.table.who(|kind, name| prefixes.iter().any(|p| may_be(kind, name, p)));

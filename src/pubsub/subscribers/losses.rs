@@ -17,12 +17,12 @@ pub(crate) struct Losses(BTreeMap<Cause, Missing>);
 #[derive(Clone, Copy, Debug, Default)]
 struct Missing {
     counted: u64,
-    /// Whether more is missing that nobody could count.
+    /// Whether more is missing that this node could not count.
     is_more: bool,
 }
 
 impl Losses {
-    /// Adds a loss to what waits; none is a number that nobody knows. Nothing is not a loss.
+    /// Adds a loss to what waits; none means that the count is unknown. Nothing is not a loss.
     pub(crate) fn add(&mut self, cause: Cause, count: Option<u64>) {
         if count == Some(0) {
             return;

@@ -72,7 +72,7 @@ pub struct Counters {
     /// Messages that were lost on the way from their publishers, and keyspace notifications that this node did not give, as
     /// far as they could be counted. One counts for each subscriber that is told of it.
     pub lost_link: u64,
-    /// How often messages were lost that nobody could count.
+    /// How often messages were lost that this node could not count.
     pub lost_uncounted: u64,
     /// Messages that a later one has replaced: see [`Policy::LatestOnly`].
     pub replaced: u64,
@@ -224,7 +224,8 @@ impl Queue {
         inner.losses.add(cause, lost);
     }
 
-    /// Lets the subscriber know, before its next message, that messages are missing: how many, or none when nobody knows.
+    /// Lets the subscriber know, before its next message, that messages are missing: how many, or
+    /// none when the count is unknown.
     pub(crate) fn lost(&self, cause: Cause, lost: Option<u64>) {
         let mut inner = self.inner.lock();
         if inner.end.is_none() {

@@ -177,7 +177,7 @@ impl Subscription {
     }
 
     /// Waits until it is in effect on every linked node: one round trip to those that publish to this channel and had been
-    /// told that nobody listens here, and nothing otherwise. Gives [`Subscription::is_new`].
+    /// told that no subscriber listens here, and nothing otherwise. Gives [`Subscription::is_new`].
     ///
     /// # Cancel safety
     /// Safe: the subscription stays, and comes into effect all the same.

@@ -226,12 +226,12 @@ impl<L: Clone> Table<L> {
         own.map_or_else(Vec::new, |own| own.names(kind).iter().cloned().collect())
     }
 
-    /// Gives how many names of one kind a subscriber listens to.
+    /// Gives how many names of one kind have a subscriber.
     pub(crate) fn count_of(&self, subscriber: SubscriberId, kind: Kind) -> usize {
         self.subscribers.get(&subscriber).map_or(0, |own| own.names(kind).len())
     }
 
-    /// Gives every name of one kind that somebody listens to.
+    /// Gives every name of one kind that has a subscriber.
     pub(crate) fn names(&self, kind: Kind) -> Box<dyn ExactSizeIterator<Item = &Bytes> + '_> {
         match kind {
             Kind::Channel => Box::new(self.channels.keys()),
@@ -257,7 +257,7 @@ impl<L: Clone> Table<L> {
         channels.get(channel).map_or(0, BTreeMap::len)
     }
 
-    /// Gives how many different names of one kind somebody listens to.
+    /// Gives how many different names of one kind have a subscriber.
     pub(crate) fn name_count(&self, kind: Kind) -> usize {
         match kind {
             Kind::Channel => self.channels.len(),

@@ -261,7 +261,8 @@ async fn silent_link_ends_a_request_as_soon_as_it_is_found_dead() {
     assert_eq!(waiting.await.unwrap(), Err(RequestError::Gone { node: id(2) }));
     assert!(begun.elapsed() < Duration::from_secs(3), "{:?}", begun.elapsed());
     held.reply("too late".into()).unwrap();
-    // The peer may be there still, so nobody says that there is no responder; it is asked once the link is up again.
+    // The peer may be there still, so the node does not say that there is no responder; it is asked
+    // once the link is up again.
     let waiting = asking(&nodes[0], "jobs");
     let short = nodes[0].request(b"jobs", Bytes::new(), Duration::from_secs(1)).await;
     let waited = Duration::from_secs(1);

@@ -105,7 +105,7 @@ async fn a_flood_is_bounded_and_counted_on_both_sides() {
     let kept = heard(&mut datagrams).await;
     assert_eq!(kept.len() as u64, 2_000 - report.displaced, "{report:?}");
     assert_eq!(kept.last(), Some(&1_999), "the newest are kept");
-    // Nobody takes them in any more.
+    // The receiver no longer reads them.
     for number in 0..6_000 {
         one.datagram(&TWO, Class::Publish, body(number, 4)).unwrap();
         if number % 100 == 0 {

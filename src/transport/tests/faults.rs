@@ -80,7 +80,7 @@ async fn a_restart_at_the_same_address_is_noticed_with_the_next_packet() {
     talk.sender.send(Bytes::from_static(b"anybody there")).await.unwrap();
     let after = broken(&mut talk.receiver).await;
     assert!(after < Duration::from_millis(50), "{after:?}");
-    // The old node is not there any more, and whoever asks for it is told so.
+    // The old node is not there any more, and a caller that asks for it is told so.
     let error = soon(ping(&talk.one, &TWO)).await.unwrap_err();
     assert!(matches!(error, Error::Refused { .. }), "{error:?}");
     let new = Peer { id: Some(id(22)), address: address(2) };
@@ -161,7 +161,7 @@ async fn a_frame_that_stands_still_is_given_up_and_one_that_moves_is_not() {
     // Both windows of 256 KiB take what is sent: five seconds, in which it moves.
     let begun = Instant::now();
     sender.send_moving(&mut vec![Bytes::from(vec![7; 300_000])], still_max).await.unwrap();
-    // Nobody reads what comes back, so that after a while nothing goes on.
+    // The sender does not read what comes back, so that after a while nothing goes on.
     let frame = Bytes::from(vec![7; 900_000]);
     let error = sender.send_moving(&mut vec![frame], still_max).await.unwrap_err();
     assert!(error.to_string().contains("took nothing for 2s"), "{error}");
@@ -197,7 +197,7 @@ async fn a_cancelled_send_ends_the_stream() {
     let (_two, mut incoming) = Plan::default().start(&network, 2).await;
     let (mut sender, _receiver, _) = soon(one.open(&TWO, purpose(Class::Append))).await.unwrap();
     let mut inbound = soon(incoming.accept()).await.unwrap();
-    // Nobody reads, so that this cannot be sent whole.
+    // The peer does not read, so that this cannot be sent whole.
     let large = sender.send(Bytes::from(vec![1; 10_000_000]));
     assert!(timeout(Duration::from_millis(100), large).await.is_err());
     let error = sender.send(Bytes::from_static(b"next")).await.unwrap_err();

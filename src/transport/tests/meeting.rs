@@ -114,7 +114,7 @@ async fn a_node_is_reached_where_one_was_that_others_still_ask_for() {
         found.iter().map(|found| found.as_ref().ok().map(|remote| remote.id)).collect();
     assert_eq!(ids, [None, Some(id(2)), Some(id(2)), None]);
     assert!(matches!(found.first(), Some(Err(Error::Refused { .. }))), "{found:?}");
-    // A link stays what it is while somebody asks for another there.
+    // A link stays what it is while a caller asks for another node there.
     let (refused, answered) =
         soon(async { tokio::join!(ping(&one, &gone), ping(&one, &TWO)) }).await;
     assert!(matches!(refused, Err(Error::Refused { .. })), "{refused:?}");

@@ -214,7 +214,7 @@ async fn term(cluster: &Cluster) -> Outcome<u64> {
     Ok(highest)
 }
 
-/// How often nodes have told that a session ended which nobody closed.
+/// How often nodes have logged the end of a session that its node did not close.
 fn ended_sessions(cluster: &Cluster) -> usize {
     let logs = cluster.nodes.iter().map(|node| node.process.log());
     let ends = |line: &str| SESSION_ENDS.iter().any(|words| line.contains(words));

@@ -41,7 +41,7 @@ pub struct Line {
     /// How many bytes a request and its reply have
     #[arg(long, default_value_t = 128)]
     size: usize,
-    /// How many requests that nobody responds to
+    /// How many requests to a channel without a responder
     #[arg(long, default_value_t = 1000)]
     nobody: usize,
     /// How many times the responder's process is killed while it holds a request

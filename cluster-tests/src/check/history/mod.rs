@@ -1,8 +1,8 @@
 //! What happened in a run: operations of clients with what is known of each, messages heard, faults, processes, leaders.
 //!
 //! Owns: the lines of a history and their form as JSON. Does not own: how they come about, who judges them (`check`). It asks no
-//! clock: times are nanoseconds since the run began, handed in by whoever records. Invariant: an operation that was begun
-//! has exactly one line, and one whose end nobody saw is `unknown`, never `failed`.
+//! clock: times are nanoseconds since the run began, handed in by the recorder. Invariant: an operation that was begun
+//! has exactly one line, and one whose end no client saw is `unknown`, never `failed`.
 
 mod file;
 mod recorder;
@@ -166,7 +166,7 @@ pub enum Installation {
     Installed,
     /// It is surely not there.
     Skipped,
-    /// Nobody knows.
+    /// The outcome is unknown.
     Indeterminate,
 }
 

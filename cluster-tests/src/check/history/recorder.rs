@@ -84,7 +84,7 @@ impl Recorder {
         state.latest = state.latest.max(now);
     }
 
-    /// Notes that an operation begins. Whoever holds the result completes it; if it is dropped, the outcome is unknown.
+    /// Notes that an operation begins. The holder of the result completes it; if it is dropped, the outcome is unknown.
     #[must_use = "an operation that is dropped is unknown"]
     pub fn invoke(
         &self,

@@ -1,7 +1,7 @@
 //! What is told of a run beside its history.
 //!
-//! Owns: the verdict, findings and figures as a report shows them. Does not own: how they came about. Invariant: a run that nobody
-//! has judged is never shown as one that has passed.
+//! Owns: the verdict, findings and figures as a report shows them. Does not own: how they came about. Invariant: a run that no
+//! checker has judged is never shown as one that has passed.
 
 use crate::check::Verdict;
 use crate::check::history::Line;
@@ -57,7 +57,7 @@ impl About {
 /// What was judged.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Judgement {
-    /// Nobody has.
+    /// No checker has judged the run.
     #[default]
     None,
     /// Every promise was kept.

@@ -12,7 +12,7 @@ use crate::check::history::{Call, Happening, Head, Installation, Line, Nanos, Ou
 #[derive(Debug, Clone)]
 pub(super) struct Fault {
     pub(super) from: f64,
-    /// None while nobody has seen its end.
+    /// None while no end is recorded.
     pub(super) until: Option<f64>,
     pub(super) family: String,
     pub(super) text: String,

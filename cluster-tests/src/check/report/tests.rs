@@ -166,7 +166,7 @@ fn a_history_in_a_file_is_shown() -> Outcome {
     assert!(page.contains("<h1>title</h1>") && page.contains("not judged"));
     run(&line(true))?;
     let page = std::fs::read_to_string(&output)?;
-    // Values are read that nobody has written.
+    // Reads return values that no client wrote.
     assert!(page.contains("class=\"bad\">broken<") && page.contains("finding 1: "), "{page}");
     std::fs::write(&path, "{\n")?;
     assert!(run(&line(false)).is_err());

@@ -142,14 +142,14 @@ async fn calls(nodes: &[Node]) -> Outcome {
     let (one, two) = (subscribe(a, "ipc:1").await?, subscribe(a, "ipc:2").await?);
     publish(a, "p:gone", r#"["healthcheck","1",null]"#).await?;
     same("nobody", next(&one).await?, GONE.to_owned())?;
-    // Somebody takes it, is slow, so that it is asked again whether somebody listens, and replies.
+    // A subscriber takes it and replies late, so the caller checks again for subscribers.
     let (room, other) = (subscribe(c, "$room").await?, subscribe(b, "$other").await?);
     publish(a, "$room", r#"["_reserveSeat","1",[]]"#).await?;
     next(&room).await?;
     tokio::time::sleep(Duration::from_millis(500)).await;
     publish(c, "ipc:1", "[0,true]").await?;
     same("the reply", next(&one).await?, "[0,true]".to_owned())?;
-    // Somebody takes it and is gone; others are not.
+    // A subscriber takes it and is gone; others are not.
     publish(a, "$room", r#"["_reserveSeat","1",[]]"#).await?;
     publish(a, "$other", r#"["_reserveSeat","2",[]]"#).await?;
     next(&room).await?;

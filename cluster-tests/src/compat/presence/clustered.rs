@@ -117,7 +117,7 @@ async fn early(nodes: &Nodes, ground: &Ground) -> Outcome {
         // A link that has just come up tells that there were messages before.
         payloads.extend(next.ok_or_else(|| Failure::new("it has ended"))?.payload());
     }
-    // The order of different publishers is nobody's promise.
+    // Messages of different publishers have no guaranteed order.
     payloads.sort();
     same("payloads", payloads, values(["0", "1", "2"]))?;
     node.leave().await;

@@ -57,7 +57,7 @@ impl Ground {
         self.presences.get(place).expect("there is at least one presence")
     }
 
-    /// Gives a name that nobody has used.
+    /// Gives a name that no test has used.
     #[must_use]
     pub fn name(&self, of: &str) -> String {
         format!("{of}:{}", self.names.fetch_add(1, Ordering::Relaxed))

@@ -87,7 +87,7 @@ async fn brpop_gives_up_after_its_time(ground: &Ground) -> Outcome {
     let waited = begun.elapsed();
     same(&format!("waited {waited:?} for 300 ms"), waited < Duration::from_millis(290), false)?;
     gives!(ground.any().brpop(&[a], Some(Duration::from_micros(1))), None);
-    // Nobody waits any more.
+    // No call waits any more.
     gives!(ground.any().rpush(b, values(["e"])), 1);
     gives!(ground.any().llen(b), 1);
     Ok(())

@@ -77,7 +77,7 @@ async fn a_subscription_is_in_effect_when_it_resolves(ground: &Ground) -> Outcom
         gives!(ground.at(number + 1).publish(topic, value("reply")), ());
         expect(&reply, topic, "reply").await?;
     }
-    // A topic that was busy before anybody listened, which may have been pruned.
+    // A topic that was busy before any client listened, which may have been pruned.
     let topic = &ground.name("busy");
     for number in 0..100 {
         gives!(ground.at(number).publish(topic, value("in vain")), ());

@@ -94,7 +94,7 @@ async fn calls_that_nobody_awaits_keep_their_order(ground: &Ground) -> Outcome {
         let text = Bytes::from(number.to_string());
         let set = vec![value("SET"), key.clone().into(), text.clone()];
         let get = vec![value("GET"), key.clone().into()];
-        // Nobody awaits it.
+        // The caller does not await it.
         drop(queue.submit(Asked::one(set)));
         replies.push((queue.submit(Asked::one(get)), text.clone()));
         if number.is_multiple_of(50) {

@@ -143,7 +143,7 @@ async fn restarted(program: &Path) -> Outcome {
     gives!(presence.set("k", value("v")), ());
     drop(server);
     let call = presence.get("k");
-    // The call waits while nobody is there.
+    // The call waits while the server is down.
     let restart = async {
         tokio::time::sleep(Duration::from_millis(500)).await;
         RedisServer::start_at(program, address, &[]).await

@@ -1,6 +1,6 @@
 //! A network of this test's own: one namespace for each node, all on one bridge, and cuts between them.
 //!
-//! Owns: entering a private namespace (as root, or as anybody where the kernel allows user namespaces), the nodes' own
+//! Owns: entering a private namespace (as root, or as any user where the kernel allows user namespaces), the nodes' own
 //! namespaces, the directed cuts, the routes through a switch of its own. Does not own: the nodes. The test program runs in the
 //! namespace of the bridge, so that it reaches every node whatever is cut, and nothing appears in the machine's own network.
 //! Invariant: all of it lies in private network, mount and process namespaces, which the kernel takes down with the test
@@ -47,7 +47,7 @@ pub fn enter() -> Outcome<Entered> {
     if std::env::var_os(INSIDE).is_some() {
         return Network::new().map(Entered::Inside);
     }
-    // Tried with what root needs first, then with what anybody may do.
+    // Tried with what root needs first, then with what any user may do.
     let mut reasons = Vec::new();
     for user in [&[][..], &["--user", "--map-root-user"]] {
         let mut line = vec!["--net", "--mount", "--pid", "--fork", "--kill-child"];
@@ -176,7 +176,7 @@ impl Network {
                 plug(&made, *slot)?;
             }
             made.cut(&self.cuts()?);
-            // Somebody else's switch, made at the same time, is as good.
+            // Another caller's switch, made at the same time, is as good.
             drop(self.switch.set(made));
         }
         self.switch.get().ok_or_else(|| Failure::new("no switch"))
@@ -342,7 +342,7 @@ pub fn deaf(one: usize, others: &[usize]) -> BTreeSet<Cut> {
     others.iter().filter(|other| **other != one).map(|other| (*other, one)).collect()
 }
 
-/// Lets nobody hear `one`; it still hears.
+/// Lets no node hear `one`; it still hears.
 #[must_use]
 pub fn mute(one: usize, others: &[usize]) -> BTreeSet<Cut> {
     others.iter().filter(|other| **other != one).map(|other| (one, *other)).collect()

@@ -1,6 +1,7 @@
 //! What was done to the processes of a group, as it was done, and which of them run.
 //!
-//! Owns: the notes that nobody has taken yet, the process ids. Does not own: who does what. Invariant: a note is taken once.
+//! Owns: the notes that the test has not taken yet, the process ids. Does not own: who does what.
+//! Invariant: a note is taken once.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -2,7 +2,7 @@
 //!
 //! Owns: the shared secret and settings, the place (slot) of each node with its addresses and folder, the list of endpoints
 //! that clients see. Does not own: when who comes and goes. Invariant: the list of endpoints holds exactly the nodes that were
-//! ready and that nobody has killed or asked to leave.
+//! ready and that the test has not killed or asked to leave.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -189,7 +189,7 @@ impl Group {
     /// Returns the place of the node that leads, by the latest term.
     ///
     /// # Errors
-    /// When nobody does for a long time.
+    /// When no node does for a long time.
     pub async fn leader(&self) -> Outcome<usize> {
         wait_for("a leader", FORM_DEADLINE, || async {
             let view = self.look().await;
@@ -459,7 +459,7 @@ impl Group {
         self.nodes.remove(&slot).ok_or_else(|| Failure::new(format!("n{slot} does not run")))
     }
 
-    /// Fails if a process that nobody ended has ended.
+    /// Fails if a process has ended that the test did not end.
     ///
     /// # Errors
     /// With the end of its log.

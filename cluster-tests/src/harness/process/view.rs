@@ -1,7 +1,7 @@
 //! What the nodes of a cluster say of it, put together.
 //!
 //! Owns: asking all endpoints for `/status` at once, and who leads by the highest term. Does not own: what follows from it.
-//! Invariant: a node that does not answer within a second counts as silent, and holds nobody up longer.
+//! Invariant: a node that does not answer within a second counts as silent, and delays the caller no longer than that.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 use super::Family;
 
-/// Something that not every machine lets everybody do.
+/// Something that not every machine lets every user do.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ability {
     /// Being root outside, not in a user namespace only.

@@ -84,7 +84,7 @@ fn shift(field: &Field, slot: usize, millis: i64) -> Outcome {
 /// # Errors
 /// When the file cannot be written.
 pub fn set_wall_clock(file: &Path, millis: i64) -> Outcome {
-    // Renamed into place, so that nobody reads half of it.
+    // Renamed into place, so that no process reads half of it.
     let next = file.with_extension("next");
     std::fs::write(&next, seconds(millis) + "\n")?;
     Ok(std::fs::rename(next, file)?)
@@ -195,7 +195,7 @@ impl Clock {
     }
 
     /// Starts a follower with another rate. It is a follower since a leader's deadlines go by its timers, at whatever rate they
-    /// run: what it lets expire early nobody could tell.
+    /// run: the checker could not tell which keys it expires early.
     async fn rate(field: &mut Field, slot: usize, percent: i64) -> Outcome<String> {
         let mut environment = steered(field, slot)?;
         environment.remove("FAKETIME_TIMESTAMP_FILE");
@@ -273,7 +273,7 @@ impl Harm for Clock {
             Ok(slots) => slots,
             Err(failure) => return Fault::skipped(Family::Clock, mode, failure.to_string()),
         };
-        // Every other time somebody else's clock is wrong too, and differently.
+        // Every other time another node's clock is wrong too, and differently.
         if mode.ends_with("bumped") && field.chance.below(2) == 0 {
             let other = field.draw(1, &slots);
             slots.extend(super::recovery::running(field, &other));

@@ -29,7 +29,7 @@ pub(super) struct Kill {
 }
 
 impl Kill {
-    /// Starts everybody who was killed.
+    /// Starts every node that was killed.
     pub(super) async fn undo(&mut self, field: &mut Field) -> Outcome {
         let dead = std::mem::take(&mut self.dead);
         if std::mem::take(&mut self.wipes) {

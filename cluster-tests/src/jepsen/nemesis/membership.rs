@@ -1,6 +1,6 @@
 //! Nodes that join and leave.
 //!
-//! Owns: which nodes come and go while the others serve. Does not own: when that begins. Invariant: nobody leaves
+//! Owns: which nodes come and go while the others serve. Does not own: when that begins. Invariant: no node leaves
 //! where only three are, and there are never more than two beyond those of the field; a node goes only when every vote is with a
 //! live node; after `heal` exactly the nodes of the field run.
 

@@ -77,7 +77,7 @@ impl Field {
     /// Returns the place of the node that leads, by the latest term of those that answer.
     ///
     /// # Errors
-    /// When nobody says so within ten seconds.
+    /// When no node says so within ten seconds.
     pub async fn leader(&self) -> Outcome<usize> {
         wait_for("a leader", LEADER_DEADLINE, || async {
             let view = self.group.look().await;

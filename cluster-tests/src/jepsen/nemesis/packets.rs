@@ -151,7 +151,7 @@ impl Harm for Packets {
             mode => mode,
         };
         let fault = |installed| Fault { family: Family::Packets, mode, installed };
-        // Chance decides where nobody leads.
+        // Chance decides where no node leads.
         let leader = field.leader().await.ok();
         let leader = leader.or_else(|| field.draw(1, &[]).first().copied()).unwrap_or_default();
         let (pairs, place) = pairs(field, leader);

@@ -1,7 +1,7 @@
 //! Processes stopped and continued.
 //!
 //! Owns: who is stopped, and for how long: from less than an election timeout to several session timeouts. Does not own: when
-//! that comes. Invariant: whoever was stopped is continued by `heal`, however it ends.
+//! that comes. Invariant: every node that was stopped is continued by `heal`, however it ends.
 
 use std::time::Duration;
 
@@ -40,7 +40,7 @@ fn lengths(chance: &mut Chance) -> (Duration, Duration) {
     (length, chance.between(Duration::from_millis(10), Duration::from_millis(1_500)))
 }
 
-/// Tells by the state of a process whether it stands still; one that has ended, and whose end nobody has asked for yet, never will.
+/// Tells by the state of a process whether it stands still; one that has ended, and that its parent has not reaped yet, never will.
 fn stands_still(state: Option<char>) -> Outcome<bool> {
     match state {
         Some('T') => Ok(true),
@@ -70,7 +70,7 @@ impl Pause {
         Ok(still)
     }
 
-    /// Continues everybody who was stopped and still lives.
+    /// Continues every node that was stopped and still lives.
     pub(super) async fn undo(&mut self, field: &mut Field) -> Outcome {
         let mut result = Ok(());
         for slot in std::mem::take(&mut self.stopped) {

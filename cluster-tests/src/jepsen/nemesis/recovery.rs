@@ -96,7 +96,7 @@ pub(super) async fn poke(field: &Field, bytes: usize, patience: Duration) {
             }
         }
     };
-    // Whether it was answered does not matter: it stands in the log of whom the fault shall meet, or nobody can be met.
+    // The reply does not matter: either the write is in the target's log, or the fault can hit no node.
     drop(tokio::time::timeout(patience, poke).await);
 }
 

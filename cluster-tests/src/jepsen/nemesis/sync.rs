@@ -70,7 +70,7 @@ const WAYS: [Way; 5] = [
 const PATIENCE: Duration = Duration::from_secs(8);
 
 /// Tells by the `/proc/PID/status` of a process whether `tracer` holds it. One that has ended counts, too: a call of the first thread
-/// that was attached may have ended it before anybody looked.
+/// that was attached may have ended it before the test looked.
 fn is_met(status: &str, tracer: u32) -> bool {
     let held = format!("TracerPid:\t{tracer}");
     status.is_empty() || status.lines().any(|line| line == held || line.starts_with("State:\tZ"))

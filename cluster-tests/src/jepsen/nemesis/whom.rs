@@ -18,7 +18,7 @@ pub(super) enum Whom {
     Minority,
     /// One more than it can bear to lose; at times with the leader.
     Majority,
-    /// Everybody.
+    /// Every node.
     All,
 }
 
@@ -39,7 +39,7 @@ impl Whom {
     /// Chooses.
     ///
     /// # Errors
-    /// When nobody leads, or too few nodes run.
+    /// When no node leads, or too few nodes run.
     pub(super) async fn choose(self, field: &mut Field) -> Outcome<Vec<usize>> {
         let live = running(field, &field.slots);
         let count = self.count(field.slots.len());

@@ -147,7 +147,7 @@ async fn write(client: &mut Client, lines: &[Vec<Vec<u8>>]) -> Outcome {
     Ok(())
 }
 
-/// A cluster of three in which somebody else has written what stays.
+/// A cluster of three in which another client has written what stays.
 async fn cluster() -> Outcome<Cluster> {
     let cluster = Cluster::start(3).await?;
     let Some(node) = cluster.nodes.first() else { return Err(Failure::new("no node")) };

@@ -56,7 +56,7 @@ impl Hold {
         lines
     }
 
-    /// The writes of somebody else, which stay.
+    /// The writes of another client, which stay.
     #[must_use]
     pub fn stays() -> Vec<Line> {
         let lines = [

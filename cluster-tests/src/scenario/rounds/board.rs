@@ -1,7 +1,7 @@
 //! What all clients of a run share: the busy channels and who listens to them where, the rounds that are left, the end.
 //!
 //! Owns: these. Does not own: connections. Invariant: one place (a channel on one node) is held by one client at a time, so that a
-//! round knows that nobody else listens there.
+//! round knows that no other client listens there.
 
 use std::collections::BTreeSet;
 use std::sync::Mutex;
@@ -59,7 +59,7 @@ impl Board {
         self.is_more_wanted.store(false, Ordering::Relaxed);
     }
 
-    /// Lets everybody stop.
+    /// Tells every client to stop.
     pub(super) fn stop(&self) {
         self.end.store(true, Ordering::Relaxed);
     }
@@ -75,7 +75,7 @@ impl Board {
         chance.below(of)
     }
 
-    /// Draws a channel that nobody holds on the node in `slot`, and holds it.
+    /// Draws a channel that no client holds on the node in `slot`, and holds it.
     pub(super) fn hold(&self, slot: usize, chance: &mut Chance) -> Option<usize> {
         for _ in 0..DRAWS {
             let channel = self.draw(chance);

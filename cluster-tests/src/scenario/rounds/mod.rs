@@ -41,7 +41,7 @@ const LISTENERS: usize = 4;
 /// The command line.
 #[derive(Debug, Clone, clap::Args)]
 pub struct Line {
-    /// How many rounds; with --fleet more, if nobody has joined and been killed by then
+    /// How many rounds; with --fleet more, if no node has joined and been killed by then
     #[arg(long, default_value_t = 100_000)]
     rounds: u64,
     /// How many nodes; with --fleet about so many

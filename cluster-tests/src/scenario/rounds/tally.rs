@@ -17,11 +17,11 @@ const TOLD_MAX: usize = 20;
 /// How the channel of a round came to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Kind {
-    /// Nobody has ever named it.
+    /// No client has ever named it.
     Fresh,
-    /// The publisher has published to it at once before, while nobody listened.
+    /// The publisher has published to it at once before, while no client listened.
     Primed,
-    /// One of those with traffic, on a node where nobody listens to it at the moment.
+    /// One of those with traffic, on a node where no client listens to it at the moment.
     Busy,
 }
 

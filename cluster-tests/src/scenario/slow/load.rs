@@ -80,7 +80,7 @@ impl Load {
         let own = Arc::clone(&shared);
         let publisher = tokio::spawn(async move {
             let published = publish(client, window, size, &own).await;
-            // Whoever measures finds it there.
+            // The measuring task finds a failure in the shared state.
             drop(own.note("the publisher", published));
         });
         Ok(Self { shared, publisher, readers })

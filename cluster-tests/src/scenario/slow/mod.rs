@@ -23,8 +23,8 @@ use crate::harness::process::{Cluster, Node};
 
 /// The share of the delivery rate that the others must keep.
 const RATIO_MIN: f64 = 0.9;
-/// How much more a process may hold while somebody does not read than three times what may wait for a subscriber: buffers and
-/// what the allocator keeps. Three times, because a message weighs more in memory than its bytes.
+/// How much more a process may hold while a subscriber does not read than three times what may wait for a subscriber: buffers
+/// and what the allocator keeps. Three times, because a message weighs more in memory than its bytes.
 const SLACK: u64 = 48 << 20;
 /// The node at which the slow one is; it has readers, too.
 const PLACE: usize = 1;
@@ -65,7 +65,7 @@ impl Line {
         Duration::from_secs_f64(self.time)
     }
 
-    /// How much more a process may hold while somebody does not read.
+    /// How much more a process may hold while a subscriber does not read.
     const fn growth_max(&self) -> u64 {
         3 * (self.hard << 20) + SLACK
     }

@@ -1,4 +1,5 @@
-//! What each process of a fleet writes beside the workloads: a room that is bound to it, and keys that nobody else writes.
+//! What each process of a fleet writes beside the workloads: a room that is bound to it, and keys
+//! that no other process writes.
 //!
 //! Owns the list of those keys. Does not judge. Invariant: a key is listed once its write was acknowledged, and is never written again.
 

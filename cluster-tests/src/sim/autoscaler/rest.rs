@@ -166,7 +166,7 @@ fn wait_of(world: &World, best: &Standing<'_>, here: &BTreeSet<NodeId>) -> Optio
     }
 }
 
-/// Finds keys that are gone though their writer lives. Nobody else wrote them, so they cannot conflict.
+/// Finds keys that are gone though their writer lives. No other process wrote them, so they cannot conflict.
 fn find_lost_keys(world: &mut World) {
     let mut marks = world.fleet.marks.lock().clone();
     marks.retain(|mark| must_be_there(world, mark));

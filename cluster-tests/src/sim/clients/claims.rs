@@ -40,7 +40,7 @@ struct Book {
     granted: BTreeMap<u64, Option<Save>>,
     /// The number of the last acknowledged save of each epoch.
     acknowledged: BTreeMap<u64, u64>,
-    /// How many calls may have taken the name without anybody hearing of it.
+    /// How many calls may have taken the name without their client learning of it.
     doubtful: usize,
 }
 

@@ -110,7 +110,7 @@ async fn take(node: &Node, ground: &Ground, pop: &str, patience: Duration) {
     }
 }
 
-/// Takes entries of the stream, and then removes them. Whoever goes away in between leaves them there.
+/// Takes entries of the stream, and then removes them. A client that goes away in between leaves them there.
 async fn take_entries(node: &Node, ground: &Ground, read: Command, patience: Duration) {
     let ask = async |command: Command| {
         if command.is_blocking() {

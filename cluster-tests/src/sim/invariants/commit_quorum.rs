@@ -1,7 +1,7 @@
 //! What is committed is durable on a quorum of those who vote.
 //!
 //! Source: Raft paper, sections 5.3 and 5.4.2; openraft 1802, where acknowledgements out of order committed without a quorum. Judges
-//! whoever first says that an entry is committed. Invariant: what a node acknowledged counts though it is gone since; a
+//! the node that first says that an entry is committed. Invariant: what a node acknowledged counts though it is gone since; a
 //! change of voters that comes between the count and the word is allowed for.
 
 use quorate::consensus::witness::Seen;
@@ -30,7 +30,7 @@ impl super::Rule for Rule {
         if ledger.and_then(|l| l.committed).is_some_and(|committed| committed.index >= upto.index) {
             return;
         }
-        // Who went on in another formation took along all that it had.
+        // A node that went on in another incarnation took along all that it had.
         let is_heir = |of: FormationId| of == known.formation || of.follows(known.formation);
         let has = |voter: NodeId| {
             let had = facts.former.get(&(known.formation, voter)).filter(|_| facts.may_split);

@@ -1,4 +1,4 @@
-//! What is committed stays: no two nodes hold different entries for committed, and nobody truncates one.
+//! What is committed stays: no two nodes hold different entries for committed, and no node truncates one.
 //!
 //! Source: Raft paper, section 5.4.3; openraft ac3e5a89 (a snapshot in conflict with what was committed). Does not judge who may commit.
 //! Invariant: an entry that any node called committed is the one of its index for ever.

@@ -1,4 +1,4 @@
-//! Election safety: whoever leads was voted for by a quorum of those who vote, so that no two lead in one term.
+//! Election safety: a quorum of the voters voted for each leader, so that no two lead in one term.
 //!
 //! Source: Raft paper, figure 3 and section 5.2; openraft's own list, with the term and the leader's id as one. Does not judge what a
 //! leader has in its log. Invariant: a vote that was durable once counts, even if its node is gone since.

@@ -1,8 +1,8 @@
-//! What is known of each node and each formation from all that was seen.
+//! What is known of each node and each incarnation from all that was seen.
 //!
 //! Owns the bookkeeping that the invariants share: the log of each node as it is now, how far it has come, and of each
-//! formation what was applied and committed first. Judges nothing. Invariant: a node that is gone keeps its last facts, since
-//! what it had acknowledged counts.
+//! incarnation what was applied and committed first. Judges nothing. Invariant: a node that is gone keeps its last facts,
+//! since what it had acknowledged counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -14,7 +14,7 @@ use quorate::keyspace::Event;
 use super::super::view::{HostView, View};
 use super::eyes::Sighting;
 
-/// Of the oldest entries of a formation, more than so many are forgotten.
+/// Of the oldest entries of an incarnation, more than so many are forgotten.
 const ENTRIES_MAX: usize = 400_000;
 
 /// For so long after a process has ended something may be done for its sake.
@@ -37,7 +37,7 @@ pub(super) struct NodeFacts {
     pub(super) host: usize,
     /// Whether a process of it runs whose witness has spoken.
     pub(super) formation: FormationId,
-    /// Its engine is being replaced: what it applies is the beginning of another formation.
+    /// Its engine is being replaced: what it applies is the beginning of another incarnation.
     pub(super) is_between: bool,
     pub(super) vote: Option<Ballot>,
     pub(super) log: BTreeMap<u64, Logged>,
@@ -209,7 +209,7 @@ impl Record {
     }
 }
 
-/// One formation: what its nodes agree on.
+/// One incarnation: what its nodes agree on.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     /// By index.
@@ -218,9 +218,9 @@ pub(super) struct Ledger {
     pub(super) committed: Option<Mark>,
     /// The last one that was committed under each leader: term and node.
     pub(super) by_leader: BTreeMap<(u64, NodeId), Mark>,
-    /// The earliest formation from which it descends without a branch or the loss of a write.
+    /// The earliest incarnation from which it descends without a branch or the loss of a write.
     pub(super) history: FormationId,
-    /// The formation in which the node was that began it.
+    /// The incarnation in which the node was that began it.
     pub(super) parent: FormationId,
     /// Who voted there, as far as that node knew.
     pub(super) parent_voters: Option<Quorums>,
@@ -245,7 +245,7 @@ impl Ledger {
 pub(super) struct Facts {
     pub(super) nodes: BTreeMap<NodeId, NodeFacts>,
     pub(super) formations: BTreeMap<FormationId, Ledger>,
-    /// What nodes had when they left a formation.
+    /// What nodes had when they left an incarnation.
     pub(super) former: BTreeMap<(FormationId, NodeId), NodeFacts>,
     /// Whether there may be several lineages and branches.
     pub(super) may_split: bool,
@@ -295,7 +295,7 @@ impl Facts {
         self.absences.get(&node).is_some_and(|absences| absences.iter().any(is_near))
     }
 
-    /// Of a node that takes part in a formation, its facts and those of the formation.
+    /// Of a node that takes part in an incarnation, its facts and those of the incarnation.
     pub(super) fn member(&self, node: NodeId) -> Option<(&NodeFacts, &Ledger)> {
         let facts = self.nodes.get(&node)?;
         let is_in = facts.formation.is_some() && !facts.is_between;
@@ -328,7 +328,7 @@ impl Facts {
                     history = parent.history;
                 }
             }
-            // A node tells of its new formation before it drops its log.
+            // A node tells of its new incarnation before it drops its log.
             let parent_voters = facts.quorums().next().cloned();
             let ledger = Ledger { history, parent: before, parent_voters, ..Ledger::default() };
             self.formations.insert(own, ledger);

@@ -1,8 +1,8 @@
-//! A cluster is one: all nodes are of one lineage, and of one epoch no two formations are begun.
+//! A cluster is one: all nodes are of one lineage, and no two incarnations begin in one epoch.
 //!
 //! Source: ours, checklist F5 and the rule in `ids/formation.rs`. Holds where all machines are told of each other and no operator forms the
 //! cluster anew on two sides. In a fleet it holds for each branch.
-//! Invariant: a formation counts from the first entry that is committed in it.
+//! Invariant: an incarnation counts from the first entry that is committed in it.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use super::Found;
 use super::eyes::Sighting;
 use super::facts::Facts;
 
-/// The formations that count.
+/// The incarnations that count.
 #[derive(Debug, Default)]
 pub(super) struct Rule(BTreeSet<FormationId>);
 

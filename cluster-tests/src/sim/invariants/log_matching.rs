@@ -22,7 +22,7 @@ struct First {
     before: Option<Mark>,
 }
 
-/// Each entry as it was first seen, by formation, index, term and leader.
+/// Each entry as it was first seen, by incarnation, index, term and leader.
 #[derive(Debug, Default)]
 pub(super) struct Rule(BTreeMap<(FormationId, u64, u64, NodeId), First>);
 

@@ -1,8 +1,8 @@
 //! What must hold of a cluster at every moment, whatever fails: one file for each invariant, with its source.
 //!
 //! Owns the list of invariants and how each is asked about everything that the witnesses saw, in its order. Does not know
-//! faults or clients. Invariant: whatever is true of Raft and of our additions to it is held per formation, since a cluster
-//! that is formed anew begins a log of its own.
+//! faults or clients. Invariant: whatever is true of Raft and of our additions to it is held per incarnation, since a
+//! cluster that is formed anew begins a log of its own.
 #![expect(clippy::wildcard_enum_match_arm, reason = "an invariant is about some of what is seen")]
 
 mod clock;
@@ -64,9 +64,10 @@ impl std::fmt::Display for Finding {
 /// Where a node stands that has a state.
 #[derive(Debug)]
 pub struct Standing<'a> {
-    /// Its formation.
+    /// Its incarnation.
     pub formation: FormationId,
-    /// The earliest formation from which its own descends without a branch or the loss of a write.
+    /// The earliest incarnation from which its own descends without a branch or the loss of a
+    /// write.
     pub history: FormationId,
     /// The end of its log.
     pub last: Option<Mark>,
@@ -137,7 +138,7 @@ impl Invariants {
         self.facts.may_split = true;
     }
 
-    /// Tells where a node stands, if it has the state of a formation.
+    /// Tells where a node stands, if it has the state of an incarnation.
     #[must_use]
     pub fn standing(&self, node: NodeId) -> Option<Standing<'_>> {
         let known = self.facts.nodes.get(&node).filter(|known| known.applied.is_some())?;
@@ -150,7 +151,8 @@ impl Invariants {
         })
     }
 
-    /// Tells from which formation a node has begun another, and who voted there as far as it knew.
+    /// Tells from which incarnation a node has begun another, and who voted there as far as it
+    /// knew.
     #[must_use]
     pub fn origin(&self, formation: FormationId) -> Option<(FormationId, &[BTreeSet<NodeId>])> {
         let ledger = self.facts.formations.get(&formation)?;

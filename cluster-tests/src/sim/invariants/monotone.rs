@@ -1,4 +1,4 @@
-//! What a node knows to be committed, and what it has applied, only grows while its process lives in one formation.
+//! What a node knows to be committed, and what it has applied, only grows while its process lives in one incarnation.
 //!
 //! Source: Raft paper, figure 2 ("increases monotonically"). After a restart a node applies again what it has; see `durability` for
 //! what must be there. Invariant: compared with the facts before.

@@ -1,7 +1,7 @@
 //! State hash equality: at one applied index all nodes have the same state, byte for byte, sessions and clock included.
 //!
 //! Source: ours, checklist A6; the hash is that of the snapshot's bytes, which are canonical. Does not look inside. Invariant: also
-//! a state that came as a snapshot is compared, with whoever reached that index by applying.
+//! a state that came as a snapshot is compared with that of a node that reached that index by applying.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,7 @@
 //! Made-up sightings, for the tests of the invariants.
 //!
-//! Owns a small language: three machines in one formation, and what they say. Invariant: each call gives the names of the invariants
-//! that it has hurt, all of them being asked.
+//! Owns a small language: three machines in one incarnation, and what they say. Invariant: each call gives the names of the
+//! invariants that it has hurt, all of them being asked.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -78,7 +78,7 @@ pub(super) fn expires(index: u64, session: u64, after: Duration) -> Applied {
     applied
 }
 
-/// Three machines, 1 to 3, of which each votes and has one entry, which nobody has committed.
+/// Three machines, 1 to 3, of which each votes and has one entry, which no node has committed.
 #[derive(Debug)]
 pub(super) struct Story {
     invariants: Invariants,

@@ -1,7 +1,8 @@
-//! Succession: a later epoch of the same branch begins only when the formation before it has ended.
+//! Succession: a later epoch of the same branch begins only when the incarnation before it has
+//! ended.
 //!
-//! Source: ours, the proofs in `docs/design/fleets.md`. Does not judge branches, beside which the old formation may go on. Invariant:
-//! a formation ends at the entry behind which its successor began.
+//! Source: ours, the proofs in `docs/design/fleets.md`. Does not judge branches, beside which the old incarnation may go on.
+//! Invariant: an incarnation ends at the entry behind which its successor began.
 
 use quorate::consensus::witness::Seen;
 use quorate::ids::NodeId;

@@ -1,9 +1,9 @@
-//! A node's vote only grows: whoever has voted in a term votes for nobody else in it, nor in an older one, also after a
-//! restart with its disk.
+//! A node's vote only grows: a node that has voted in a term votes for no other candidate in it, nor in an older one,
+//! also after a restart with its disk.
 //!
 //! Source: Raft paper, sections 5.1 and 5.2 (`currentTerm`, `votedFor`); a term of ours is a term and a candidate, since
 //! openraft orders candidates of one term by their ids. Does not judge who is elected. Invariant: a vote is compared with the last
-//! one that was durable in the same formation.
+//! one that was durable in the same incarnation.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +14,7 @@ use super::Found;
 use super::eyes::Sighting;
 use super::facts::Facts;
 
-/// The greatest vote of each node in each formation.
+/// The greatest vote of each node in each incarnation.
 #[derive(Debug, Default)]
 pub(super) struct Rule(BTreeMap<(FormationId, NodeId), Ballot>);
 

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! Owns these paths. Who may ask is decided in `admission.rs`. Changes nothing in the node. Invariants: the page loads nothing from
-//! elsewhere and no other site can read or frame it; nothing is gathered unless somebody asks.
+//! elsewhere and no other site can read or frame it; nothing is gathered unless a client asks.
 
 mod admission;
 mod key;

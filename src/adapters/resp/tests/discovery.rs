@@ -57,7 +57,7 @@ fn serving(number: u64, address: SocketAddr) -> Serving {
     Serving { node: NodeId::from_random(number), is_own: number == 0xa1, address, cluster }
 }
 
-/// The n-th node's address, at which nothing answers: port 1 is nobody's.
+/// The n-th node's address, at which nothing answers: no server uses port 1.
 fn silent(number: u8) -> SocketAddr {
     SocketAddr::from(([127, 0, 0, number], 1))
 }
@@ -174,7 +174,7 @@ async fn a_node_that_does_not_answer_is_not_named() {
     client.check(ask, &[&address(&other)]).await;
     fixture.set_fleet(&[serving(1, silent(1)), serving(2, silent(2)), fixture.own()]);
     client.check(ask, &[&address(&fixture)]).await;
-    // Without a majority, and while it leaves with nobody left.
+    // Without a majority, and while it leaves with no other node left.
     for endpoints in [&[][..], &[serving(1, silent(1))]] {
         fixture.set_fleet(endpoints);
         client.check(ask, &["nil"]).await;

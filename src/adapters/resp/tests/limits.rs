@@ -80,7 +80,7 @@ async fn a_reply_above_the_limit_is_an_error_in_its_place() {
     client.check("GET s\nGET k\nGET s", &[&short, &whole, &short]).await;
     client.check("MGET s s s", &[&refused(3 * 524 + 24)]).await;
     client.check(&format!("ECHO {long}\nPING"), &[&refused(2_009), "+PONG"]).await;
-    // What fits stays, so that nobody takes what was written for undone.
+    // What fits stays, so that the client does not mistake an applied write for a failed one.
     let request = format!("MULTI\nINCR n\nGET k\nGET s\nECHO {long}\nGET s\nINCR n\nEXEC\nPING");
     client.request(&request).await;
     for expected in ["+OK"].into_iter().chain(["+QUEUED"; 6]) {

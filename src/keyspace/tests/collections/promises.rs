@@ -186,7 +186,7 @@ fn step() -> impl Strategy<Value = Step> {
     ]
 }
 
-/// Waits and lists without any index: whoever waits is looked for among all.
+/// Waits and lists without any index: the model scans all waits to find a waiter.
 #[derive(Debug, Default)]
 struct Model {
     lists: [VecDeque<usize>; 3],

@@ -216,7 +216,7 @@ fn numbers(text: &str) -> Vec<u64> {
 }
 
 proptest! {
-    /// Whoever dies: each element stands in the list, is held for one client, or was confirmed by one.
+    /// Whichever session dies: each element stands in the list, is held for one client, or was confirmed by one.
     #[test]
     fn no_element_is_lost_or_doubled(steps in prop::collection::vec(step(), 1..80)) {
         let mut log = Log::new();

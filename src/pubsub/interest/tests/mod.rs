@@ -139,7 +139,7 @@ fn broken_stream_resolves_and_is_told_at_once_and_when_there_is_a_newer_one() {
     let tell = Action::Tell { subscriber, publisher };
     let closed = interest.handle(Event::Closed { publisher, is_clean: false });
     assert_eq!(closed, [Action::Resolved(Ticket(2)), tell.clone()]);
-    // Whoever comes meanwhile is not held up.
+    // A subscriber that comes meanwhile is not held up.
     let told = subscribe(&mut interest, Kind::Channel, "c");
     assert_eq!(told, std::slice::from_ref(&tell));
     assert_eq!(unwanted(&mut interest, 1, "e"), []);

@@ -33,7 +33,7 @@ pub struct Link {
     pub delay: Duration,
     /// By how much at most that differs to either side.
     pub jitter: Duration,
-    /// The longest IP packet that passes; longer ones vanish, and nobody is told.
+    /// The longest IP packet that passes; longer ones vanish, and the sender is not told.
     pub hole: Option<usize>,
     /// Bytes a second.
     pub rate: Option<u32>,

@@ -15,7 +15,7 @@ pub(in super::super) fn split(order: &[usize], count: usize) -> BTreeSet<Cut> {
 }
 
 /// Lets each hear itself and its nearest neighbours in a circle, as many as make a majority. With five each side has three,
-/// and no two have the same; with three nobody could be left out in a circle, so one link is cut, as in a bridge.
+/// and no two have the same; with three, no node could be left out in a circle, so one link is cut, as in a bridge.
 pub(in super::super) fn ring(order: &[usize]) -> BTreeSet<Cut> {
     let count = order.len();
     if count <= 3 {

@@ -47,7 +47,7 @@ enum Step {
     Answer(usize, usize, usize),
     /// All of the three before.
     Exchange(usize, usize),
-    /// The stream loses its end, both ways; nobody has noticed.
+    /// The stream loses its end, both ways; neither node has noticed.
     Cut(usize, usize, usize),
     PublisherNotices(usize, usize),
     ListenerNotices(usize, usize),
@@ -102,7 +102,8 @@ fn step(with_faults: bool) -> BoxedStrategy<Step> {
 
 fn played(limits: Limits, with_faults: bool, cases: u32) -> Seen {
     let seen = Seen::default();
-    // In long runs most debts are forgiven by some later break; short ones show what nobody tells.
+    // In long runs most debts are forgiven by some later break; short ones show the losses that no
+    // node reports.
     let any = |count| prop::collection::vec(step(with_faults), 1..count);
     let steps = prop_oneof![2 => any(25), 1 => any(160)];
     let config = Cases { cases, failure_persistence: None, ..Cases::default() };

@@ -519,7 +519,7 @@ impl<'a> World<'a> {
         }
     }
 
-    /// Tells whether nobody waits, and nothing is owed.
+    /// Tells whether no subscriber waits, and nothing is owed.
     pub(crate) fn is_quiet(&self) -> bool {
         self.nodes.iter().all(|node| node.interest.noted.is_quiet())
     }
