@@ -58,7 +58,7 @@ pub struct Host {
     /// Where its node is reached.
     pub address: SocketAddr,
     /// How many processes were started on it.
-    pub incarnation: u64,
+    pub starts: u64,
     /// How fast its monotonic clock runs, in thousandths of the true speed.
     pub rate: u32,
     /// Thousandths of a step that its clock has yet to make up for.
@@ -81,7 +81,7 @@ impl Host {
         Self {
             number,
             address,
-            incarnation: 0,
+            starts: 0,
             rate: 1000,
             owed: 0,
             disk,
@@ -115,7 +115,7 @@ impl Host {
         let socket = Socket::Simulated(network.socket(self.address));
         let disk = self.disk.clone().map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
         let locks = Place::Memory(locks.clone());
-        let witness = Some(eyes.open(self.number, self.incarnation + 1));
+        let witness = Some(eyes.open(self.number, self.starts + 1));
         let folder = self.folder.as_ref().map(|folder| folder.path().join("meet"));
         let (node, met) = runtime.block_on(async move {
             let true_clock = Clock::simulated(Timestamp::from_millis(EPOCH).saturating_add(now));
@@ -133,7 +133,7 @@ impl Host {
             let _nobody = stop.send(Some(why));
         });
         let (left, is_paused, missed) = (watch::Sender::new(false), false, Duration::ZERO);
-        self.incarnation += 1;
+        self.starts += 1;
         let leaves = Arc::default();
         self.process = Some(Process {
             runtime,
@@ -279,7 +279,7 @@ impl Host {
         HostView {
             number: self.number,
             address: self.address,
-            incarnation: self.incarnation,
+            starts: self.starts,
             is_durable: self.disk.is_some(),
             is_paused: self.is_paused(),
             is_ending: self.leaves().load(Ordering::Relaxed) || self.failure().is_some(),

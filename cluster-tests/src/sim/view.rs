@@ -26,7 +26,7 @@ pub struct HostView<'a> {
     pub address: SocketAddr,
     /// How many processes were started on it so far: another number is another process, with the same node id if it kept
     /// its disk.
-    pub incarnation: u64,
+    pub starts: u64,
     /// Whether it has a disk that outlives its processes.
     pub is_durable: bool,
     /// Whether its process is stopped at the moment. It may be looked at all the same.

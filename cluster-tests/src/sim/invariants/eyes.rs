@@ -20,7 +20,7 @@ pub(super) struct Sighting {
     /// The machine.
     pub host: usize,
     /// Which process of the machine, from 1.
-    pub incarnation: u64,
+    pub starts: u64,
     /// What it did.
     pub seen: Seen,
 }
@@ -38,15 +38,15 @@ pub struct Eyes(Arc<Mutex<List>>);
 #[derive(Debug)]
 struct Eye {
     host: usize,
-    incarnation: u64,
+    starts: u64,
     list: Eyes,
 }
 
 impl Eyes {
     /// Gives the witness for a process that is about to start.
     #[must_use]
-    pub fn open(&self, host: usize, incarnation: u64) -> Arc<dyn Witness> {
-        Arc::new(Eye { host, incarnation, list: self.clone() })
+    pub fn open(&self, host: usize, starts: u64) -> Arc<dyn Witness> {
+        Arc::new(Eye { host, starts, list: self.clone() })
     }
 
     /// Takes what was seen since the last time, and how much of it was lost.
@@ -60,7 +60,7 @@ impl Witness for Eye {
     fn see(&self, seen: Seen) {
         let mut list = self.list.0.lock().unwrap_or_else(PoisonError::into_inner);
         if list.waiting.len() < WAITING_MAX {
-            list.waiting.push(Sighting { host: self.host, incarnation: self.incarnation, seen });
+            list.waiting.push(Sighting { host: self.host, starts: self.starts, seen });
         } else {
             list.lost += 1;
         }

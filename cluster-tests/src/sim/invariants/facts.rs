@@ -249,7 +249,7 @@ pub(super) struct Facts {
     pub(super) former: BTreeMap<(FormationId, NodeId), NodeFacts>,
     /// Whether there may be several lineages and branches.
     pub(super) may_split: bool,
-    /// Which node a process is, by host and incarnation.
+    /// Which node a process is, by host and number of starts.
     processes: BTreeMap<(usize, u64), NodeId>,
     /// From when until when each node had no process that was to stay.
     absences: BTreeMap<NodeId, Vec<(Duration, Duration)>>,
@@ -263,7 +263,7 @@ impl Facts {
         if let Seen::Opened(opened) = &sighting.seen {
             return Some(opened.node);
         }
-        self.processes.get(&(sighting.host, sighting.incarnation)).copied()
+        self.processes.get(&(sighting.host, sighting.starts)).copied()
     }
 
     /// Notes the time, and whose process has ended or leaves.
@@ -304,9 +304,9 @@ impl Facts {
 
     /// Takes a sighting in.
     pub(super) fn update(&mut self, node: NodeId, sighting: &Sighting) {
-        let Sighting { host, incarnation, seen } = sighting;
+        let Sighting { host, starts, seen } = sighting;
         if let Seen::Opened(_) = seen {
-            self.processes.insert((*host, *incarnation), node);
+            self.processes.insert((*host, *starts), node);
         }
         let facts = self.nodes.entry(node).or_insert_with(|| NodeFacts::new(*host));
         facts.host = *host;
