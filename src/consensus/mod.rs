@@ -234,6 +234,7 @@ impl Consensus {
             lease: Lease::default(),
             gate,
             unreadable: Unreadable::default(),
+            feeding: tokio::sync::RwLock::default(),
             rng: Mutex::new(StdRng::from_seed(parts.rng_seed)),
         };
         replica.tell_terms();

@@ -50,6 +50,12 @@ pub(super) async fn serve(shared: Arc<Survival>, inbound: Inbound) {
     }
     let class = inbound.purpose.class;
     let served = async {
+        let _staying = if matches!(class, Class::Append | Class::Snapshot) {
+            let Some(staying) = shared.replica.stay_in(formation).await else { return Ok(()) };
+            Some(staying)
+        } else {
+            None
+        };
         match class {
             Class::Append | Class::Snapshot if !takes_raft(&shared) => Ok(()),
             Class::Append => serve_append(&shared, inbound).await,

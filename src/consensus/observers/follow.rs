@@ -16,6 +16,7 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::raft::AppendEntriesRequest;
+use tokio::sync::RwLockReadGuard;
 use tokio::time::{Instant, timeout};
 
 use super::intake::{Begin, Intake};
@@ -26,7 +27,7 @@ use crate::codec;
 use crate::consensus::replica::raft::{Vote, foreign_id};
 use crate::consensus::replica::wire::{Alive, Answer, Begun, Call, Supply, Wish};
 use crate::host::Evidence;
-use crate::ids::NodeId;
+use crate::ids::{FormationId, NodeId};
 use crate::time::beat;
 use crate::transport::{Class, FrameReceiver, Peer};
 
@@ -203,6 +204,8 @@ async fn follow(
     let mut stream = Stream {
         shared,
         source: attempt.source,
+        formation: purpose.formation,
+        staying: None,
         receiver,
         arrived: 0,
         intake: Intake::new(&shared.replica, begun),
@@ -215,6 +218,7 @@ async fn follow(
         () = shared.replica.links.left(purpose.formation) => End::Over("another formation".to_owned()),
     };
     stream.intake.close().await;
+    drop(stream.staying.take());
     let told = shared.upstream.end();
     sender.finish();
     if let Some((_, alive)) = told {
@@ -230,6 +234,9 @@ async fn follow(
 struct Stream<'a> {
     shared: &'a Observers,
     source: NodeId,
+    formation: FormationId,
+    /// Held from the first frame on, so that a dead source does not keep this node from another cluster.
+    staying: Option<RwLockReadGuard<'a, ()>>,
     receiver: FrameReceiver,
     /// How many bytes of a frame had arrived when it was last looked.
     arrived: usize,
@@ -291,6 +298,10 @@ impl Stream<'_> {
     }
 
     async fn take(&mut self, frame: &[u8]) -> Result<(), End> {
+        if self.staying.is_none() {
+            let staying = self.shared.replica.stay_in(self.formation).await;
+            self.staying = Some(staying.ok_or_else(|| End::Over("another formation".to_owned()))?);
+        }
         let supply = codec::decode::<Supply>(frame);
         let supply = supply
             .map_err(|error| End::Over(self.shared.replica.cannot_read("the log", &error)))?;

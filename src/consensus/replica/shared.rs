@@ -15,6 +15,7 @@ use openraft::{Instant as _, ServerState};
 use parking_lot::{Mutex, RwLock};
 use rand::Rng;
 use rand::rngs::StdRng;
+use tokio::sync::{RwLockReadGuard, RwLockWriteGuard};
 
 use super::engine::{Engines, Raft};
 use super::lease::{Begun, Lease};
@@ -49,6 +50,8 @@ pub(crate) struct Replica {
     pub(crate) lease: Lease,
     pub(crate) gate: VoteGate,
     pub(crate) unreadable: Unreadable,
+    /// See [`Self::stay_in`] and [`Self::lock_if_empty`].
+    pub(crate) feeding: tokio::sync::RwLock<()>,
     pub(crate) rng: Mutex<StdRng>,
 }
 
@@ -163,6 +166,17 @@ impl Replica {
     /// Tells whether anything of an incarnation has reached this node's log.
     pub(crate) fn is_formed(&self) -> bool {
         self.log.size().0 > 0 || self.state.applied_index() > 0
+    }
+
+    /// Keeps an empty node in an incarnation while a stream feeds its engine. Gives `None` if the node has left that incarnation.
+    pub(crate) async fn stay_in(&self, formation: FormationId) -> Option<RwLockReadGuard<'_, ()>> {
+        Some(self.feeding.read().await).filter(|_| self.links.is_formation(formation))
+    }
+
+    /// Allows a change of incarnation without a new engine: this node has no entries, and no stream feeds it.
+    /// An empty log alone proves too little, because the engine may still be writing a snapshot or a vote.
+    pub(crate) fn lock_if_empty(&self) -> Option<RwLockWriteGuard<'_, ()>> {
+        self.feeding.try_write().ok().filter(|_| !self.is_formed())
     }
 
     /// Tells, on the leader, whether a member has answered within `age`.

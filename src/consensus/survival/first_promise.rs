@@ -56,7 +56,8 @@ impl FirstPromise {
             held.formation == formation
                 || (held.at.elapsed() > PROMISE_MAX && replica.log.size().0 == 0)
         });
-        if !is_free || replica.is_formed() && !replica.links.is_formation(formation) {
+        let empty = replica.lock_if_empty();
+        if !is_free || empty.is_none() && !replica.links.is_formation(formation) {
             return Answer::Refused { reason: "promised to another formation".to_owned() };
         }
         *promise = Some(Promise { initiator, formation, at: Instant::now() });
@@ -73,8 +74,13 @@ impl FirstPromise {
         let is_held = promise.is_some_and(|held| held.formation == formation);
         if is_held && replica.log.size().0 == 0 {
             *promise = None;
-            replica.links.set_formation(FormationId::NONE);
-            replica.tell_terms();
+            // The node may have joined a cluster since it promised.
+            if let Some(_empty) = replica.lock_if_empty()
+                && replica.links.is_formation(formation)
+            {
+                replica.links.set_formation(FormationId::NONE);
+                replica.tell_terms();
+            }
         }
         Answer::Done
     }

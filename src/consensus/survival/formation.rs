@@ -253,8 +253,8 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
     };
     // Its settings decide what the first entries of its log do.
     if let Some(settings) = shared.requests.ask_settings(members).await
+        && let Some(_empty) = shared.replica.lock_if_empty()
         && shared.replica.links.formation() == before
-        && !shared.replica.is_formed()
     {
         shared.splits.set_fork(report.and_then(|report| report.fork));
         shared.replica.enter(formation, settings);

@@ -1,4 +1,4 @@
-//! A bootstrap whose voters lose their promises before their first vote.
+//! Promises for a bootstrap that are lost, or that are asked for or withdrawn late.
 //!
 //! Every wait has a deadline.
 
@@ -89,17 +89,80 @@ async fn voters_that_gave_up_their_promise_are_asked_again_once_all_are_free() {
     finish(&network, &founder, &others).await;
 }
 
+/// Tells whether `other` gives its promise to `founder`.
+async fn promises(founder: &TestNode, other: &TestNode, formation: FormationId) -> bool {
+    let replica = &founder.consensus.shared.replica;
+    let settings = Box::new(*replica.state.followed.borrow());
+    let call = Call::Found { initiator: replica.node, formation, settings };
+    let peer = replica.links.peer(other.candidate.node, &other.candidate.placement);
+    matches!(replica.links.call_unformed(&peer, &call, PATIENCE).await.unwrap(), Answer::Done)
+}
+
+async fn alone(network: &MemoryNetwork, number: u8, value: &str) -> TestNode {
+    let node = node(network, number).await;
+    node.consensus.form_alone().await.unwrap();
+    write(&node, "f", value).await.unwrap();
+    node
+}
+
+async fn join(node: &TestNode, member: &TestNode) {
+    let known = Candidate { formation: member.consensus.formation(), ..member.candidate.clone() };
+    node.consensus.step_towards_cluster(&[known], None).await;
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_late_request_for_a_promise_does_not_reset_a_member() {
     let network = MemoryNetwork::new(1);
     let nodes = [node(&network, 1).await, node(&network, 2).await];
     form(&nodes).await;
-    let [first, second] = nodes.each_ref().map(|node| &node.consensus.shared.replica);
-    let entered = first.links.formations();
-    let settings = Box::new(*second.state.followed.borrow());
-    let call =
-        Call::Found { initiator: second.node, formation: second.links.formation(), settings };
-    let peer = second.links.peer(first.node, &first.placement);
-    assert!(matches!(second.links.call_unformed(&peer, &call, PATIENCE).await, Ok(Answer::Done)));
+    let links = &nodes[0].consensus.shared.replica.links;
+    let entered = links.formations();
+    assert!(promises(&nodes[1], &nodes[0], links.formation()).await);
     assert!(!entered.has_changed().unwrap());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_late_request_for_a_promise_does_not_bring_a_node_back() {
+    let network = MemoryNetwork::new(1);
+    let (founder, voter) = (node(&network, 1).await, node(&network, 2).await);
+    let left = FormationId::first(7);
+    assert!(promises(&founder, &voter, left).await);
+    voter.consensus.shared.abandon(left.next(1)).await.unwrap();
+    assert!(!promises(&founder, &voter, left).await);
+    assert_eq!(voter.consensus.shared.replica.links.formation(), left.next(1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_is_getting_a_state_enters_no_other_cluster_until_its_source_is_gone() {
+    let network = MemoryNetwork::new(1);
+    let source = alone(&network, 1, &"v".repeat(50_000)).await;
+    let (late, rival) = (node(&network, 2).await, alone(&network, 3, "other").await);
+    let slow = Link { rate: std::num::NonZeroU32::new(30_000), ..Link::default() };
+    network.set_link(address(1), address(2), slow);
+    join(&late, &source).await;
+    let shared = &late.consensus.shared;
+    until("the first frame", || shared.observers.upstream.stands().is_some()).await;
+    assert!(!promises(&rival, &late, FormationId::first(7)).await);
+    join(&late, &rival).await;
+    assert_eq!(Some(shared.replica.links.formation()), source.consensus.formation());
+    assert!(!shared.replica.is_formed());
+
+    network.isolate(address(1));
+    until("the end of the stream", || shared.replica.lock_if_empty().is_some()).await;
+    join(&late, &rival).await;
+    until("a session", || late.consensus.session().is_some()).await;
+    assert_eq!(read(&late, "f").await, bulk("other"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_withdrawn_promise_does_not_take_a_node_out_of_the_cluster_that_it_has_joined() {
+    let network = MemoryNetwork::new(1);
+    let member = alone(&network, 1, "v").await;
+    let (late, founder) = (node(&network, 2).await, node(&network, 3).await);
+    assert!(promises(&founder, &late, FormationId::first(7)).await);
+    join(&late, &member).await;
+    let shared = &late.consensus.shared;
+    shared.first_promise.withdraw(&shared.replica, FormationId::first(7));
+    assert_eq!(Some(shared.replica.links.formation()), member.consensus.formation());
+    assert_eq!(shared.first_promise.holder(), None);
 }
