@@ -141,7 +141,7 @@ async fn a_node_that_is_getting_a_state_enters_no_other_cluster_until_its_source
     network.set_link(address(1), address(2), slow);
     join(&late, &source).await;
     let shared = &late.consensus.shared;
-    until("the first frame", || shared.observers.upstream.stands().is_some()).await;
+    until("the first frame", || shared.observers.upstream.vote().is_some()).await;
     assert!(!promises(&rival, &late, FormationId::first(7)).await);
     join(&late, &rival).await;
     assert_eq!(Some(shared.replica.links.formation()), source.consensus.formation());
