@@ -21,6 +21,7 @@ use crate::consensus::replica::raft::{LogEntry, LogId, SnapshotMeta, Types, Vote
 use crate::consensus::replica::shared::Replica;
 use crate::consensus::replica::snapshots::{Received, Saving, SnapshotData};
 use crate::consensus::replica::wire::Begun;
+use crate::ids::FormationId;
 use crate::keyspace::Restore;
 use crate::time::Timestamp;
 
@@ -49,6 +50,7 @@ impl Begin {
 /// The way of entries into the engine. Ends with the first that the engine refuses.
 #[derive(Debug)]
 struct EngineInput {
+    formation: FormationId,
     outbox: Option<mpsc::Sender<AppendEntriesRequest<Types>>>,
     /// Gives why it ended.
     drain: JoinHandle<String>,
@@ -207,8 +209,11 @@ impl<'a> Intake<'a> {
     pub(crate) async fn close(&mut self) {
         if let Some(mut input) = self.input.take() {
             input.outbox = None;
-            // One that does not end in time is ended.
-            let _late = timeout(CLOSE_MAX, &mut input.drain).await;
+            // An input that does not end in time is ended. But a node whose disk holds up its first entries must not count as empty.
+            while timeout(CLOSE_MAX, &mut input.drain).await.is_err()
+                && !self.shared.is_formed()
+                && self.shared.links.is_formation(input.formation)
+            {}
         }
     }
 }
@@ -230,7 +235,7 @@ fn open(shared: &Replica) -> EngineInput {
         }
         "the way into the engine is closed".to_owned()
     });
-    EngineInput { outbox: Some(outbox), drain }
+    EngineInput { formation: shared.links.formation(), outbox: Some(outbox), drain }
 }
 
 /// Waits until the log is as durable as a snapshot that ends with its entry `last` would be: who has sent it counts on it.

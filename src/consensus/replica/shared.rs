@@ -168,12 +168,12 @@ impl Replica {
         self.log.size().0 > 0 || self.state.applied_index() > 0
     }
 
-    /// Keeps an empty node in an incarnation while a stream feeds its engine. Gives `None` if the node has left that incarnation.
+    /// Keeps an empty node in an incarnation while a stream or a bootstrap feeds its engine. Gives `None` if the node has left that incarnation.
     pub(crate) async fn stay_in(&self, formation: FormationId) -> Option<RwLockReadGuard<'_, ()>> {
         Some(self.feeding.read().await).filter(|_| self.links.is_formation(formation))
     }
 
-    /// Allows a change of incarnation without a new engine: this node has no entries, and no stream feeds it.
+    /// Allows a change of incarnation without a new engine: this node has no entries, and nothing feeds it.
     /// An empty log alone proves too little, because the engine may still be writing a snapshot or a vote.
     pub(crate) fn lock_if_empty(&self) -> Option<RwLockWriteGuard<'_, ()>> {
         self.feeding.try_write().ok().filter(|_| !self.is_formed())

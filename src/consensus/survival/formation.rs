@@ -89,6 +89,8 @@ pub(crate) async fn found(
     }
     let own = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
     let Some(formation) = gather_promises(shared, others, &own).await else { return Ok(()) };
+    // A pause or a slow load can outlast this node's own promise.
+    let Some(_staying) = shared.replica.stay_in(formation).await else { return Ok(()) };
     let state = if shared.replica.state.awaited_snapshot().is_some() {
         let mut keyspace = shared.replica.state.with(Keyspace::fork);
         // The next sessions get higher numbers than these.
@@ -151,6 +153,7 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
     if waiting.len() >= expect.nodes && is_first && is_free {
         let members: BTreeMap<_, _> = waiting.into_iter().take(expect.nodes.max(1)).collect();
         let Some(formation) = gather_promises(shared, others, &members).await else { return };
+        let Some(_staying) = shared.replica.stay_in(formation).await else { return };
         let voters = members.into_iter().take(expect.voters.max(1)).collect();
         if let Err(error) = initialize(shared, formation, voters).await {
             tracing::error!(%error, "could not form a cluster");

@@ -166,3 +166,17 @@ async fn a_withdrawn_promise_does_not_take_a_node_out_of_the_cluster_that_it_has
     assert_eq!(Some(shared.replica.links.formation()), member.consensus.formation());
     assert_eq!(shared.first_promise.holder(), None);
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_founder_that_loads_its_state_for_long_promises_nothing_else() {
+    let network = MemoryNetwork::new(1);
+    let (founder, rival) = (node(&network, 1).await, node(&network, 2).await);
+    let promise = &founder.consensus.shared.first_promise;
+    let load = async {
+        until("the promise to expire", || promise.holder().is_none()).await;
+        assert!(!promises(&rival, &founder, FormationId::first(7)).await);
+        Ok(None)
+    };
+    founder.consensus.found(&[], load).await.unwrap();
+    write(&founder, "f", "v").await.unwrap();
+}
