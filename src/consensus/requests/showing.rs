@@ -13,6 +13,10 @@
 //! Why a read sees every write that was acknowledged before it: a read index is given only if there
 //! was no later leader when the request was sent; see `read_index`. Until then, only this leader
 //! could have made the entry visible, and it had not.
+//!
+//! A node that waits may be unable to learn of a new leader, because its engine or its source waits
+//! for the entry too. So after a while it also asks the other nodes. One that has had the permission
+//! passes it on.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -21,9 +25,10 @@ use std::time::Duration;
 use tokio::time::{sleep, timeout};
 
 use super::shared::Requests;
+use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::long::Ready;
 use crate::consensus::replica::wire::{Answer, Call};
-use crate::ids::NodeId;
+use crate::ids::{NodeId, Placement};
 
 /// How long the leader thinks about whether an entry may be seen.
 const ANSWER_MAX: Duration = Duration::from_millis(400);
@@ -31,6 +36,8 @@ const ANSWER_MAX: Duration = Duration::from_millis(400);
 const QUESTION_MAX: Duration = Duration::from_millis(500);
 /// How long to wait before asking again.
 const PAUSE: Duration = Duration::from_millis(10);
+/// How long to wait before asking the next node.
+const TURN: Duration = Duration::from_millis(100);
 /// How long the leader waits for other voters at least.
 const PATIENCE_MIN: Duration = Duration::from_millis(10);
 /// How lately a voter has answered that is waited for.
@@ -59,6 +66,9 @@ pub(crate) async fn run(shared: Arc<Requests>) {
 /// Tells another node whether an entry may be seen whose work it has done.
 pub(crate) async fn answer(shared: &Requests, node: NodeId, index: u64) -> Answer {
     if !shared.replica.is_leader() {
+        if shared.has_shown(index) {
+            return Answer::Done;
+        }
         return Answer::NotLeader { leader: shared.observers.leader() };
     }
     if shared.replica.voters().contains(&node) {
@@ -75,13 +85,50 @@ pub(crate) async fn answer(shared: &Requests, node: NodeId, index: u64) -> Answe
 impl Requests {
     /// Waits until an entry may be seen.
     async fn permit(&self, ready: Ready) {
+        tokio::select! {
+            biased;
+            () = self.ask_leader(ready) => {}
+            () = self.ask_others(ready.id.index()) => {}
+        }
+    }
+
+    /// Tells whether this node shows an entry, and has had the permission for it.
+    fn has_shown(&self, index: u64) -> bool {
+        let state = &self.replica.state;
+        // Between two engines, the log is applied without asking.
+        state.applied_index() >= index
+            && state.long.unasked() < index
+            && matches!(*self.replica.engines.phase.borrow(), Phase::Running(_))
+    }
+
+    /// Asks one node after the other, voters first, until one has shown the entry.
+    async fn ask_others(&self, index: u64) {
+        loop {
+            sleep(QUESTION_MAX).await;
+            // No other node shows an entry before its leader.
+            if self.replica.is_leader() {
+                continue;
+            }
+            let nodes = self.replica.voters().into_iter().chain(self.observers.upstream.known());
+            for node in nodes.filter(|node| *node != self.replica.node) {
+                if let Some(placement) = self.observers.placement_of(node)
+                    && self.is_shown(node, &placement, index).await
+                {
+                    return;
+                }
+                sleep(TURN).await;
+            }
+        }
+    }
+
+    async fn ask_leader(&self, ready: Ready) {
         loop {
             if self.replica.is_leader() {
                 return self.wait_for_voters(ready).await;
             }
-            if let Some((leader, _)) = self.observers.leader() {
+            if let Some((leader, placement)) = self.observers.leader() {
                 tokio::select! {
-                    is_shown = self.is_shown(ready.id.index()) => if is_shown {
+                    is_shown = self.is_shown(leader, &placement, ready.id.index()) => if is_shown {
                         return;
                     },
                     () = self.observers.other_leader(leader) => {}
@@ -107,10 +154,9 @@ impl Requests {
         let _late = timeout(ready.took.max(PATIENCE_MIN), all).await.is_err();
     }
 
-    /// Asks the leader whether it has shown an entry.
-    async fn is_shown(&self, index: u64) -> bool {
-        let Some((leader, placement)) = self.observers.leader() else { return false };
-        let (node, peer) = (self.replica.node, self.replica.links.peer(leader, &placement));
+    /// Asks another node whether it has shown an entry.
+    async fn is_shown(&self, other: NodeId, placement: &Placement, index: u64) -> bool {
+        let (node, peer) = (self.replica.node, self.replica.links.peer(other, placement));
         let answer =
             self.replica.links.call(&peer, &Call::Ready { node, index }, QUESTION_MAX).await;
         matches!(answer, Ok(Answer::Done))

@@ -5,6 +5,7 @@
 use super::*;
 use crate::consensus::replica::long::LONG;
 use crate::consensus::replica::raft::{LogId, Vote};
+use crate::consensus::requests::showing::answer;
 use crate::consensus::survival::shared::Survival;
 
 /// Sets `f` and very many other fields.
@@ -57,6 +58,8 @@ async fn an_entry_that_takes_long_keeps_nobody_from_reading_and_its_leader_shows
     }
     assert!(hidden(leader).is_some() && hidden(near).is_some(), "they were read before");
     let index = hidden(leader).unwrap().index();
+    let told = answer(&shared(near).requests, far.candidate.node, index).await;
+    assert!(matches!(told, Answer::NotLeader { .. }), "{told:?}");
     let mut applied = shared(near).replica.state.applied();
     applied.wait_for(|applied| *applied >= index).await.unwrap();
     assert!(shared(leader).replica.state.applied_index() >= index);
@@ -100,4 +103,21 @@ async fn a_leader_waits_for_what_one_of_an_earlier_term_may_have_shown() {
         state.long.reveal(id);
     }
     assert_eq!(shared(&node).requests.seen_of(next).await, None, "nobody has applied it");
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_node_that_does_not_reach_the_leader_gets_the_permission_from_another() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network).await;
+    let leader = nodes.iter().find(|node| shared(node).replica.is_leader()).unwrap();
+    let observer = node(&network, 4).await;
+    let known = Candidate { formation: leader.consensus.formation(), ..leader.candidate.clone() };
+    observer.consensus.step_towards_cluster(&[known], None).await;
+    until("a session", || observer.consensus.session().is_some()).await;
+    network.cut(address(4), leader.candidate.placement.address);
+    network.cut(leader.candidate.placement.address, address(4));
+    leader.consensus.submit(vec![long("new")]).await.unwrap();
+    let index = shared(leader).replica.state.applied_index();
+    until("the entry", || hidden(&observer).is_some()).await;
+    until("the permission", || shared(&observer).replica.state.applied_index() >= index).await;
 }
