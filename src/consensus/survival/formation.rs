@@ -50,12 +50,12 @@ async fn initialize(
     shared.replica.enter(formation, own);
     shared.requests.features.found();
     let count = members.len();
-    shared
-        .replica
-        .raft()
-        .initialize(members)
-        .await
-        .map_err(|error| Error::Fatal(error.to_string()))?;
+    if shared.replica.log.vote().is_some_and(|vote| vote.leader_id.term > 0) {
+        shared.initialize_after_vote(members.into()).await?;
+    } else {
+        let initialized = shared.replica.raft().initialize(members).await;
+        initialized.map_err(|error| Error::Fatal(error.to_string()))?;
+    }
     tracing::info!(%formation, voters = count, "formed a cluster");
     Ok(())
 }

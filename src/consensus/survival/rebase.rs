@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use openraft::entry::RaftEntry;
-use openraft::storage::{RaftLogReader, RaftLogStorage};
+use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt as _};
 
 use super::arbiter::has_all_of_two;
 use super::shared::Survival;
@@ -17,7 +17,9 @@ use super::split::Fork;
 use crate::consensus::error::Error;
 use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::machine;
-use crate::consensus::replica::raft::{LogId, Membership, SnapshotMeta, StoredMembership, Vote};
+use crate::consensus::replica::raft::{
+    LogEntry, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
+};
 use crate::consensus::replica::settings::Followed;
 use crate::consensus::replica::witness::Seen;
 use crate::ids::{FormationId, NodeId, Placement};
@@ -76,6 +78,20 @@ impl Survival {
             self.elect_alone().await;
         }
         Ok(is_taken)
+    }
+
+    /// Writes the first entry of a cluster on a node that has voted in a bootstrap that failed. openraft initializes only a node without
+    /// a vote. The vote stays, so the first election is in a later term.
+    pub(crate) async fn initialize_after_vote(&self, members: Membership) -> Result<(), Error> {
+        let log_id = LogId::new(Vote::new(0, self.replica.node).leader_id, 0);
+        let first = LogEntry { log_id, payload: openraft::EntryPayload::Membership(members) };
+        let formation = self.replica.links.formation();
+        let change = async || {
+            self.stop_engine().await;
+            self.replica.state.stand.tell(|| Seen::Formation(formation));
+            self.replica.log.clone().blocking_append([first]).await.map_err(|e| fatal(&e))
+        };
+        self.replace(|now| now == formation && !self.replica.is_formed(), change).await
     }
 
     /// Starts the engine again on what it had, with the times in effect.

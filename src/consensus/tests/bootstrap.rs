@@ -2,7 +2,10 @@
 //!
 //! Every wait has a deadline.
 
+use openraft::raft::VoteRequest;
+
 use super::*;
+use crate::consensus::replica::raft::Vote;
 use crate::consensus::replica::wire::Call;
 use crate::storage::{SimDisk, Survival as PowerCut};
 
@@ -179,4 +182,18 @@ async fn a_founder_that_loads_its_state_for_long_promises_nothing_else() {
     };
     founder.consensus.found(&[], load).await.unwrap();
     write(&founder, "f", "v").await.unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn nodes_that_voted_for_a_founder_that_is_gone_form_a_cluster() {
+    let network = MemoryNetwork::new(1);
+    let mut nodes = Vec::new();
+    for number in 1..=3 {
+        let node = durable(&network, number, &SimDisk::new()).await;
+        let request = VoteRequest::new(Vote::new(3, NodeId::from_random(77)), None);
+        assert!(node.consensus.shared.replica.raft().vote(request).await.unwrap().vote_granted);
+        nodes.push(node);
+    }
+    finish(&network, &nodes[0], &nodes[1..]).await;
+    assert!(nodes[0].consensus.shared.replica.log.vote().unwrap().leader_id.term > 3);
 }
