@@ -3,6 +3,8 @@
 //! Source: Raft paper, figure 2 ("increases monotonically"). After a restart a node applies again what it has; see `durability` for
 //! what must be there. Invariant: compared with the facts before.
 
+use std::collections::BTreeSet;
+
 use quorate::consensus::witness::{Mark, Seen};
 use quorate::ids::NodeId;
 
@@ -10,9 +12,9 @@ use super::Found;
 use super::eyes::Sighting;
 use super::facts::Facts;
 
-/// Remembers nothing.
+/// The nodes whose new engine has committed nothing yet. As after a restart, it knows only that the applied entries are committed.
 #[derive(Debug, Default)]
-pub(super) struct Rule;
+pub(super) struct Rule(BTreeSet<NodeId>);
 
 impl super::Rule for Rule {
     fn name(&self) -> &'static str {
@@ -30,7 +32,11 @@ impl super::Rule for Rule {
             }
         };
         match &sighting.seen {
-            Seen::Committed(upto) => compare("committed", known.committed, *upto, true),
+            Seen::EngineStopped => _ = self.0.insert(node),
+            Seen::Committed(upto) => {
+                let before = if self.0.remove(&node) { known.applied } else { known.committed };
+                compare("committed", before, *upto, true);
+            }
             Seen::Applied(applied) => {
                 compare("applied", known.applied, applied.logged.mark, false);
             }
@@ -57,6 +63,18 @@ mod tests {
         }
         assert_eq!(story.commit(1, mark(2, 1, 1)), [""; 0]);
         assert_eq!(story.commit(2, mark(1, 1, 1)), [""; 0]);
+        assert_eq!(story.commit(1, mark(1, 1, 1)), ["monotone"]);
+    }
+
+    #[test]
+    fn only_the_first_commit_of_a_new_engine_may_go_back() {
+        let mut story = Story::three();
+        for host in 1..=3 {
+            story.write(host, &[entry(1, 1, 1), entry(2, 1, 1), entry(3, 1, 1)]);
+        }
+        assert_eq!(story.commit(1, mark(3, 1, 1)), [""; 0]);
+        story.say(1, super::Seen::EngineStopped);
+        assert_eq!(story.commit(1, mark(2, 1, 1)), [""; 0]);
         assert_eq!(story.commit(1, mark(1, 1, 1)), ["monotone"]);
     }
 }
