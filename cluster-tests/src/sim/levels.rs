@@ -38,7 +38,8 @@ impl World {
         cluster.feature_level_wait = Duration::from_secs(1);
         if self.now < FIRST_STARTS {
             cluster.played_level = (number < self.setup.nodes).then_some(Level::V0_2);
-        } else if upgrade == Upgrade::ProgramAndTimes {
+        } else if upgrade == Upgrade::ProgramAndTimes && self.elections() > 0 {
+            // Release 0.2.0 refuses a node with other times, unless that node can take the times of a cluster.
             cluster.heartbeat_interval = cluster.heartbeat_interval * 4 / 5;
             cluster.election_timeout_min = cluster.election_timeout_min * 4 / 5;
             cluster.election_timeout_max = cluster.election_timeout_max * 4 / 5;
