@@ -95,10 +95,11 @@ impl Requests {
     /// Tells whether this node shows an entry, and has had the permission for it.
     fn has_shown(&self, index: u64) -> bool {
         let state = &self.replica.state;
-        // Between two engines, the log is applied without asking.
+        // Without a running engine, the log is applied without asking.
         state.applied_index() >= index
             && state.long.unasked() < index
             && matches!(*self.replica.engines.phase.borrow(), Phase::Running(_))
+            && self.replica.running().is_ok()
     }
 
     /// Asks one node after the other, voters first, until one has shown the entry.
