@@ -12,7 +12,7 @@ use super::Found;
 use super::eyes::Sighting;
 use super::facts::Facts;
 
-/// The nodes whose new engine has committed nothing yet. As after a restart, it knows only that the applied entries are committed.
+/// The nodes whose new engine has committed nothing yet. It knows only that the applied entries are committed.
 #[derive(Debug, Default)]
 pub(super) struct Rule(BTreeSet<NodeId>);
 
@@ -32,6 +32,7 @@ impl super::Rule for Rule {
             }
         };
         match &sighting.seen {
+            Seen::Opened(_) => _ = self.0.remove(&node),
             Seen::EngineStopped => _ = self.0.insert(node),
             Seen::Committed(upto) => {
                 let before = if self.0.remove(&node) { known.applied } else { known.committed };
