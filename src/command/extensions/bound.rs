@@ -24,7 +24,7 @@ pub enum BoundCommand {
     ///
     /// Reply: how much was bound. Cost: O(B log N) with B bound of N.
     Release {
-        /// The client, as in [`Binding::Client`](super::entry::Binding::Client); 0 for what is bound to the node itself.
+        /// The client, as in [`Binding::Client`](crate::command::entry::Binding::Client); 0 for what is bound to the node itself.
         client: u64,
     },
     /// Sets a field of a hash, unless it is bound to the session of another node, which lives.

@@ -29,7 +29,7 @@ impl Subscriber {
 
     /// Makes it causal: each message that comes from now on is held back until this node's state has what the publisher's node
     /// had written before it published, so that a local read sees it. Order is kept: what is
-    /// behind waits too. After `causal_wait_max` the message comes nevertheless, with [`is_ahead`](super::Message::is_ahead).
+    /// behind waits too. After `causal_wait_max` the message comes nevertheless, with [`is_ahead`](crate::pubsub::Message::is_ahead).
     #[must_use = "it gives the subscriber back"]
     pub fn causal(self) -> Self {
         self.set_causal(true);
