@@ -121,3 +121,16 @@ async fn a_node_that_does_not_reach_the_leader_gets_the_permission_from_another(
     until("the entry", || hidden(&observer).is_some()).await;
     until("the permission", || shared(&observer).replica.state.applied_index() >= index).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_node_whose_engine_has_stopped_passes_no_permission_on() {
+    let network = MemoryNetwork::new(1);
+    let nodes = group(&network).await;
+    let follower = nodes.iter().find(|node| !shared(node).replica.is_leader()).unwrap();
+    follower.consensus.submit(vec![long("new")]).await.unwrap();
+    let follower = shared(follower);
+    let (asker, index) = (NodeId::from_random(9), follower.replica.state.applied_index());
+    assert!(matches!(answer(&follower.requests, asker, index).await, Answer::Done));
+    follower.replica.raft().shutdown().await.unwrap();
+    assert!(matches!(answer(&follower.requests, asker, index).await, Answer::NotLeader { .. }));
+}
