@@ -5,9 +5,11 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 from clients import Client, Refused
 from figures import compare, same
-from servers import THREE
+from servers import quorate
 
 SIZE = 100_000
+# The limit of a script counts processor time. On a busy machine, it comes later than a client waits by default.
+CONFIG = '[consensus]\nrequest_timeout = "50s"\n'
 SCRIPTS = {
     "endless": ("while true do end", "time_max"),
     "allocating": ("local t, s = {}, string.rep('x', 100000) while true do t[#t + 1] = #t .. s .. #t end", "that scripts may"),
@@ -55,4 +57,4 @@ def run(size, options):
             figures |= {f"{name}: slowest {word}, ms": max(one.result() for one in waits) for word, waits in others.items()}
         return figures | {"MiB at most": nodes.memory("VmHWM")}
 
-    compare(THREE, 1, measure)
+    compare({"three nodes": lambda: quorate(3, config=CONFIG)}, 1, measure)

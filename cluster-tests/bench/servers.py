@@ -163,10 +163,13 @@ class Fleet(Cluster):
 
 
 @contextmanager
-def quorate(count=1, *flags, is_durable=False):
+def quorate(count=1, *flags, is_durable=False, config=""):
     with Cluster() as nodes:
         (nodes.folder / "secret").touch(0o600)
         (nodes.folder / "secret").write_bytes(subprocess.check_output([QUORATE, "keygen"]))
+        if config:
+            (file := nodes.folder / "node.toml").write_text(config)
+            flags += ("--config", file)
         for number in range(count):
             disk = ["--data-dir", nodes.folder / f"data{number}"] if is_durable else []
             nodes.append(nodes.node("--bootstrap-expect", count, *disk, *flags))
