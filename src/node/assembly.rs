@@ -103,7 +103,7 @@ impl Node {
         Box::pin(Self::put_together(config, parts, None))
     }
 
-    async fn put_together(
+    pub(crate) async fn put_together(
         config: Config,
         parts: Parts,
         machine: Option<Arc<dyn Machine>>,

@@ -13,6 +13,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use futures_util::future::BoxFuture;
 
 use super::journal::Journal;
 use super::journal_files::JournalName;
@@ -24,7 +25,7 @@ use crate::consensus::Backup;
 use crate::host::Place;
 use crate::keyspace::Limits;
 use crate::node::config::{NodeConfig, Url};
-use crate::node::{Config, Machine, Node};
+use crate::node::{Config, Machine, Node, Parts};
 use crate::transport::Socket;
 
 /// How often a process looks whether the port of the URL is free.
@@ -37,10 +38,7 @@ pub(super) async fn start(
     mut config: Config,
     keep_state: Duration,
 ) -> Result<Node, Error> {
-    url.apply(&mut config);
-    config.check().map_err(crate::node::StartError::Config)?;
-    let place = MeetingPlace::open(folder, &format!("{}.{}", config.cluster.id, url.secret.tag()))?;
-    config.node.lock_dir.get_or_insert_with(|| place.path().to_owned());
+    let place = open_place(folder, url, &mut config)?;
     let found = address::find(&url.seeds).await;
     let is_given = config.node.listen != NodeConfig::default().listen;
     let first = if is_given { config.node.listen } else { found };
@@ -52,25 +50,66 @@ pub(super) async fn start(
     // Behind a translated address, only its operator knows the other ports.
     let has_own_ports = config.node.advertise.is_none();
     config.node.advertise.get_or_insert(SocketAddr::new(ip, listen.port()));
-    let keep_state = if config.node.data_dir.is_some() {
-        Duration::ZERO
-    } else {
-        url.keep_state.unwrap_or(keep_state)
-    };
-    let files = Files {
-        locks: place.locks(config.node.lock_dir.as_ref()),
-        place,
-        keep_state,
-        limits: Limits { value_max: config.cluster.value_max.as_u64() },
-    };
-    let stored = files.aside(Files::stored).await?;
-    let machine = Arc::new(FleetMachine { files, stored, journal: OnceLock::new() });
+    let locks = place.locks(config.node.lock_dir.as_ref());
+    let machine = read_machine(place, locks, url, &config, keep_state).await?;
     let node = Node::start_here(config, Some((Socket::Real(socket), machine))).await?;
     tracing::info!(fleet = %url, address = %node.address(), "seeking the fleet");
     if has_own_ports && first.port() != 0 && first != listen {
         tokio::spawn(keep_seed(node.clone(), first));
     }
     Ok(node)
+}
+
+/// Starts a node of a fleet on simulated `parts`, with `folder` as the folder of its machine.
+/// Returns as soon as the node runs.
+///
+/// # Errors
+/// When the configuration or the folder cannot be used, or the node does not start.
+#[doc(hidden)]
+pub fn assemble_in_fleet<'a>(
+    folder: &'a Path,
+    url: &'a Url,
+    mut config: Config,
+    parts: Parts,
+) -> BoxFuture<'a, Result<Node, Error>> {
+    Box::pin(async move {
+        let place = open_place(folder, url, &mut config)?;
+        let locks = parts.locks.clone();
+        let machine = read_machine(place, locks, url, &config, super::KEEP_STATE).await?;
+        Ok(Box::pin(Node::put_together(config, parts, Some(machine))).await?)
+    })
+}
+
+/// Applies `url` to `config`, and opens the fleet's folder on this machine.
+fn open_place(folder: &Path, url: &Url, config: &mut Config) -> Result<MeetingPlace, Error> {
+    url.apply(config);
+    config.check().map_err(crate::node::StartError::Config)?;
+    let place = MeetingPlace::open(folder, &format!("{}.{}", config.cluster.id, url.secret.tag()))?;
+    config.node.lock_dir.get_or_insert_with(|| place.path().to_owned());
+    Ok(place)
+}
+
+/// Reads what earlier processes have left on this machine.
+async fn read_machine(
+    place: MeetingPlace,
+    locks: Place,
+    url: &Url,
+    config: &Config,
+    keep_state: Duration,
+) -> Result<Arc<dyn Machine>, Error> {
+    let keep_state = if config.node.data_dir.is_some() {
+        Duration::ZERO
+    } else {
+        url.keep_state.unwrap_or(keep_state)
+    };
+    let files = Files {
+        locks,
+        place,
+        keep_state,
+        limits: Limits { value_max: config.cluster.value_max.as_u64() },
+    };
+    let stored = files.aside(Files::stored).await?;
+    Ok(Arc::new(FleetMachine { files, stored, journal: OnceLock::new() }))
 }
 
 /// Takes the port of the URL too, once its process has ended.

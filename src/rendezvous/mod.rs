@@ -44,6 +44,8 @@ pub use self::doctor::{Finding, Verdict, examine};
 #[cfg(feature = "admin")]
 pub(crate) use self::doctor::{OWN_ADDRESS, visit};
 pub use self::error::Error;
+#[doc(hidden)]
+pub use self::fleet::assemble_in_fleet;
 pub use self::meet::Starter;
 use self::place::MeetingPlace;
 use crate::host;
