@@ -105,6 +105,22 @@ impl Host {
         rng_seed: [u8; 32],
         eyes: &Eyes,
     ) -> Result<(), Failure> {
+        let witness = Some(eyes.open(self.number, self.starts + 1));
+        let folder = self.folder.as_ref().map(|folder| folder.path().join("meet"));
+        self.start_with(network, locks, now, rng_seed, async |parts| {
+            meeting::start(folder, config, Parts { witness, ..parts }).await
+        })
+    }
+
+    /// Starts a process whose node `assemble` makes.
+    pub(super) fn start_with(
+        &mut self,
+        network: &MemoryNetwork,
+        locks: &MemoryHost,
+        now: Duration,
+        rng_seed: [u8; 32],
+        assemble: impl AsyncFnOnce(Parts) -> Result<(Node, Option<Met>), Failure>,
+    ) -> Result<(), Failure> {
         let has_threads = Arc::clone(&self.has_threads);
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_time()
@@ -115,16 +131,13 @@ impl Host {
         let socket = Socket::Simulated(network.socket(self.address));
         let disk = self.disk.clone().map(|disk| -> Arc<dyn Disk> { Arc::new(disk) });
         let locks = Place::Memory(locks.clone());
-        let witness = Some(eyes.open(self.number, self.starts + 1));
-        let folder = self.folder.as_ref().map(|folder| folder.path().join("meet"));
         let (node, met) = runtime.block_on(async move {
             let true_clock = Clock::simulated(Timestamp::from_millis(EPOCH).saturating_add(now));
             let clock = Clock::new(move || {
                 let skew = skew.load(Ordering::Relaxed);
                 Timestamp::from_millis(true_clock.now().as_millis().saturating_add_signed(skew))
             });
-            let parts = Parts { socket, clock, rng_seed, locks, disk, witness };
-            meeting::start(folder, config, parts).await
+            assemble(Parts { socket, clock, rng_seed, locks, disk, witness: None }).await
         })?;
         let (stop, stopped) = watch::channel(None);
         let watched = node.clone();
@@ -151,10 +164,15 @@ impl Host {
 
     /// Lets the process live for one step.
     pub fn step(&mut self) {
+        self.step_by(STEP);
+    }
+
+    /// Runs the process for one step of the given length.
+    pub(super) fn step_by(&mut self, step: Duration) {
         let Some(process) = &mut self.process else { return };
         if process.is_paused {
             if !process.is_frozen {
-                process.missed += STEP;
+                process.missed += step;
             }
             return;
         }
@@ -167,7 +185,7 @@ impl Host {
                 tokio::time::advance(missed).await;
             }
             if steps > 0 {
-                tokio::time::sleep(STEP * steps).await;
+                tokio::time::sleep(step * steps).await;
             } else {
                 tokio::task::yield_now().await;
             }

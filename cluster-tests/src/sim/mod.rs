@@ -2,7 +2,8 @@
 //!
 //! Owns the command line of the simulator. The parts: `setup` is what a seed decides beforehand, `world` the machines and the
 //! true time, `chaos` the faults, `nemesis` the chance behind them, `clients` the load, `settle` the second phase, `run` one
-//! seed, `scenario` one with a name, `seeds` many of them, `autoscaler` machines that come and go.
+//! seed, `scenario` one with a name, `seeds` many of them, `autoscaler` machines that come and go,
+//! `restarts` machines with their folders.
 //! Invariant: the same seed gives the same datagrams at the same times, in every process.
 
 #![expect(
@@ -20,6 +21,7 @@ pub mod levels;
 mod meeting;
 pub mod mutants;
 pub mod nemesis;
+mod restarts;
 pub mod run;
 pub mod scenario;
 pub mod seeds;
@@ -41,13 +43,13 @@ pub use self::seeds::{Line, run as run_seeds};
 use self::setup::Setup;
 use crate::check::history;
 use crate::harness::failure::Outcome;
-use crate::harness::figures::note;
+use crate::harness::figures::{exit, note};
 
 /// One seed in this process; a part of `sim`.
 #[derive(Debug, Args)]
 pub struct SeedLine {
     /// The seed
-    #[arg(long, required_unless_present = "scenario")]
+    #[arg(long, required_unless_present_any = ["scenario", "plan"])]
     seed: Option<u64>,
     /// How many virtual seconds
     #[arg(long, default_value_t = 60)]
@@ -58,6 +60,9 @@ pub struct SeedLine {
     /// The file of a scenario instead
     #[arg(long, value_name = "FILE", conflicts_with = "seed")]
     scenario: Option<PathBuf>,
+    /// A plan of `sim --restarts` instead: `seed-N`, `order-N` or a name
+    #[arg(long, conflicts_with_all = ["seed", "scenario", "fleet"])]
+    plan: Option<String>,
 }
 
 /// Repeats a seed, and tells what happens.
@@ -69,7 +74,7 @@ pub struct ReplayLine {
     #[arg(long, value_name = "FILTER")]
     log: Option<String>,
     /// Where the history goes, as JSON lines
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "FILE", conflicts_with = "plan")]
     history: Option<PathBuf>,
 }
 
@@ -90,8 +95,12 @@ impl SeedLine {
 /// # Errors
 /// When it cannot be run.
 pub fn seed(line: &SeedLine) -> Outcome<ExitCode> {
-    let (setup, steps) = line.setup()?;
-    let (report, _) = run::run(setup, steps, false)?;
+    let report = if let Some(plan) = &line.plan {
+        restarts::run(plan, false)?
+    } else {
+        let (setup, steps) = line.setup()?;
+        run::run(setup, steps, false)?.0
+    };
     note(serde_json::to_string(&report).map_err(std::io::Error::other)?);
     Ok(ExitCode::SUCCESS)
 }
@@ -101,8 +110,14 @@ pub fn seed(line: &SeedLine) -> Outcome<ExitCode> {
 /// # Errors
 /// When it cannot be run, or the history cannot be written.
 pub fn replay(line: &ReplayLine) -> Outcome<ExitCode> {
-    let (setup, steps) = line.what.setup()?;
     line.log.as_deref().map_or(Ok(()), told::print)?;
+    if let Some(plan) = &line.what.plan {
+        let report = restarts::run(plan, true)?;
+        report.findings.iter().for_each(note);
+        note(format!("{:?}", report.counts));
+        return Ok(exit(report.findings.len()));
+    }
+    let (setup, steps) = line.what.setup()?;
     note(format!("seed {}", setup.seed));
     note(serde_json::to_string_pretty(&setup).map_err(std::io::Error::other)?);
     let (report, lines) = run::run(setup, steps, true)?;

@@ -89,17 +89,25 @@ pub fn digest(bytes: &[u8]) -> u64 {
 ///
 /// # Errors
 /// When the thread cannot be had or has panicked.
-#[expect(clippy::disallowed_methods, reason = "how long it took is told, and decides nothing")]
 pub fn run(
     setup: Setup,
     steps: Vec<Step>,
     is_verbose: bool,
 ) -> Result<(Report, Vec<Line>), Failure> {
+    on_seeded_thread(setup.seed, move || whole(setup, steps, is_verbose))
+}
+
+/// Runs `work` on a new thread whose randomness follows from `seed`, and adds the real time to its report.
+#[expect(clippy::disallowed_methods, reason = "how long it took is told, and decides nothing")]
+pub(super) fn on_seeded_thread<T: Send + 'static>(
+    seed: u64,
+    work: impl FnOnce() -> (Report, T) + Send + 'static,
+) -> Result<(Report, T), Failure> {
     let begun = Instant::now();
     let thread = std::thread::Builder::new().name("world".to_owned()).stack_size(16 << 20);
     let thread = thread.spawn(move || {
-        seeded::seed(setup.seed);
-        whole(setup, steps, is_verbose)
+        seeded::seed(seed);
+        work()
     })?;
     let (mut report, lines) = thread.join().map_err(|_| Failure::new("the run has panicked"))?;
     report.took_ms = u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX);

@@ -15,6 +15,7 @@ use tokio::process::{Child, Command};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 
+use super::restarts;
 use super::run::Report;
 use super::scenario::{self, Scenario};
 use crate::harness::failure::{Failure, Outcome};
@@ -48,6 +49,12 @@ pub struct Line {
     /// Fleets under an autoscaler; with --scenarios, only their scenarios
     #[arg(long)]
     fleet: bool,
+    /// Fleets whose machines restart with their folders; with --scenarios, the named plans
+    #[arg(long, conflicts_with_all = ["fleet", "twice", "seconds"])]
+    restarts: bool,
+    /// With --restarts: every order of stops and starts, or the sample that --seeds selects
+    #[arg(long, requires = "restarts", conflicts_with_all = ["scenarios", "from", "count"])]
+    orders: bool,
     /// How many virtual seconds each
     #[arg(long, default_value_t = 60)]
     seconds: u64,
@@ -79,6 +86,7 @@ fn range(text: &str) -> Result<std::ops::Range<u64>, String> {
 enum Job {
     Seed { seed: u64, seconds: u64, is_fleet: bool },
     Scenario(PathBuf),
+    Plan(String),
 }
 
 impl Job {
@@ -90,6 +98,7 @@ impl Job {
                 words.chain(is_fleet.then_some("--fleet")).map(OsString::from).collect()
             }
             Self::Scenario(file) => vec!["--scenario".into(), file.into()],
+            Self::Plan(name) => vec!["--plan".into(), name.into()],
         }
     }
 }
@@ -134,8 +143,18 @@ pub async fn run(line: &Line) -> Outcome<ExitCode> {
     let mut total = seeds.end.saturating_sub(seeds.start);
     let (seconds, is_fleet) = (line.seconds, line.fleet);
     let mut jobs: Box<dyn Iterator<Item = Job>> =
-        Box::new(seeds.map(move |seed| Job::Seed { seed, seconds, is_fleet }));
-    if line.scenarios {
+        Box::new(seeds.clone().map(move |seed| Job::Seed { seed, seconds, is_fleet }));
+    if line.restarts {
+        let names = if line.scenarios {
+            restarts::named_plans()
+        } else if line.orders {
+            restarts::order_plans(line.seeds.clone().unwrap_or(0..u64::MAX))
+        } else {
+            restarts::random_plans(seeds)
+        };
+        total = names.len() as u64;
+        jobs = Box::new(names.into_iter().map(Job::Plan));
+    } else if line.scenarios {
         let mut files = scenario::files()?;
         files.retain(|file| !is_fleet || Scenario::read(file).is_ok_and(|it| it.fleet.is_some()));
         total = files.len() as u64;
@@ -271,7 +290,7 @@ impl Tally {
         figure(format!(
             "seeds: {} of {} s, {} with findings",
             self.seeds,
-            line.seconds,
+            if line.restarts { self.virtual_ms / self.seeds.max(1) / 1_000 } else { line.seconds },
             self.broken.len()
         ));
         figure(format!("virtual hours: {}.{:02} in {took:.1?}", hours / 100, hours % 100));

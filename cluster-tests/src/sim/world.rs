@@ -28,7 +28,7 @@ use crate::harness::chance::Chance;
 /// How often the world looks after its machines.
 const CARE: Duration = Duration::from_millis(10);
 /// For how long the machines have been on when a run begins.
-const BOOTED: Duration = Duration::from_secs(1_000_000);
+pub(super) const BOOTED: Duration = Duration::from_secs(1_000_000);
 /// How often it notes who leads.
 const WATCH: Duration = Duration::from_millis(50);
 /// How many of the last events are kept.

@@ -7,7 +7,7 @@ pub mod claims;
 pub mod ground;
 pub mod jobs;
 mod listen;
-mod newer;
+pub(super) mod newer;
 pub mod perform;
 
 use std::collections::BTreeMap;

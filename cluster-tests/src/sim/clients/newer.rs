@@ -37,9 +37,10 @@ pub(super) struct Asker<'a> {
     pub(super) patience: Duration,
 }
 
-fn request<'a>(words: impl IntoIterator<Item = &'a str>) -> Request {
+/// Parses the words of a command.
+pub(in crate::sim) fn request<'a>(words: impl IntoIterator<Item = &'a str>) -> Request {
     let words: Vec<_> = words.into_iter().map(|it| Bytes::copy_from_slice(it.as_bytes())).collect();
-    let command = Command::parse(&words).expect("the words of this file are commands");
+    let command = Command::parse(&words).expect("the simulator sends only valid commands");
     Request::One(Operation::new(0, command))
 }
 

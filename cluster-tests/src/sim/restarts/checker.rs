@@ -1,0 +1,200 @@
+//! Compares what clients read with what was acknowledged before.
+//!
+//! Every item but the counter and the setting is created once, so a read shows which writes a node
+//! has. Invariant: a write without an answer may take effect at any later time, or never.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use super::excuses::{self, Excuse};
+
+/// A part of the state. The number is that of the round that wrote it, except for the counter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Item {
+    /// A key that stays.
+    Key(u64),
+    /// A key that a later round deletes.
+    Token(u64),
+    /// A value of the counter.
+    Counter(u64),
+    User(u64),
+    Function(u64),
+    Setting(u64),
+    Claim(u64),
+}
+
+/// Where a copy of a write is known to be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Holder {
+    /// The folders of the machine of a voter.
+    Machine(usize),
+    /// The memory of a process without a vote.
+    Process(usize),
+}
+
+/// One read at one node, and the writes that follow it.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Round {
+    /// When it began, on the checker's clock. No two rounds have the same number.
+    pub(super) number: u64,
+    pub(super) machine: usize,
+    pub(super) holder: Holder,
+    /// Whether the node served under [`Excuse::EmptyMachineAlone`].
+    pub(super) is_apart: bool,
+}
+
+/// An acknowledged write.
+#[derive(Debug)]
+pub(super) struct Write {
+    pub(super) item: Item,
+    pub(super) round: Round,
+    pub(super) copies: BTreeSet<Holder>,
+    /// Whether a machine has lost its folders since.
+    pub(super) has_seen_destruction: bool,
+    is_delete: bool,
+    acknowledged: u64,
+}
+
+/// What clients saw, and what happened to the copies.
+#[derive(Debug, Default)]
+pub(super) struct Checker {
+    pub(super) has_name: bool,
+    /// The machines that have served the fleet's state since their folders were empty.
+    pub(super) established: BTreeSet<usize>,
+    /// The other machines that have run without reaching one of those.
+    pub(super) alone: BTreeSet<usize>,
+    /// The items for which a delete was sent.
+    pub(super) doomed: BTreeSet<Item>,
+    pub(super) writes: Vec<Write>,
+    /// The keys that the last read showed not to be carried over yet.
+    pub(super) uncarried: Vec<Item>,
+    pub(super) excused: BTreeSet<Excuse>,
+    pub(super) finding: Option<String>,
+    clock: u64,
+}
+
+/// The checker, as the clients and the machines share it.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Shared(Arc<Mutex<Checker>>);
+
+impl Shared {
+    pub(super) fn lock(&self) -> MutexGuard<'_, Checker> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Item {
+    /// Returns `true` if every read covers this item. Only the last read covers the others.
+    pub(super) const fn is_key(self) -> bool {
+        matches!(self, Self::Key(_) | Self::Token(_) | Self::Counter(_))
+    }
+}
+
+impl Checker {
+    /// Records a finding, unless there is one already.
+    pub(super) fn find(&mut self, text: String) {
+        self.finding.get_or_insert(text);
+    }
+
+    /// Begins a round.
+    pub(super) const fn begin(&mut self, machine: usize, holder: Holder) -> Round {
+        self.clock += 1;
+        Round { number: self.clock, machine, holder, is_apart: false }
+    }
+
+    /// Records an acknowledged write.
+    pub(super) fn acknowledge(&mut self, round: Round, item: Item, is_delete: bool) {
+        if matches!(item, Item::Counter(_)) && !round.is_apart {
+            let earlier = self.writes.iter().rfind(|it| it.item == item && !it.round.is_apart);
+            match earlier.map(excuses::for_loss) {
+                Some(None) => self.find(format!("machine {} gives {item:?} again", round.machine)),
+                excuse => self.excused.extend(excuse.flatten()),
+            }
+        }
+        let (copies, acknowledged) = (BTreeSet::from([round.holder]), self.clock);
+        self.writes.push(Write {
+            item,
+            round,
+            copies,
+            has_seen_destruction: false,
+            is_delete,
+            acknowledged,
+        });
+    }
+
+    /// Records that a process has ended, or that a machine has lost its folders.
+    pub(super) fn destroy(&mut self, holder: Holder) {
+        for write in &mut self.writes {
+            write.copies.remove(&holder);
+            write.has_seen_destruction |= matches!(holder, Holder::Machine(_));
+        }
+        if let Holder::Machine(machine) = holder {
+            self.established.remove(&machine);
+            self.alone.remove(&machine);
+        }
+    }
+
+    /// Checks the read of a round. It covers only keys, unless it `is_last`.
+    pub(super) fn read(&mut self, round: &mut Round, seen: &BTreeSet<Item>, is_last: bool) {
+        let shows = |write: &Write| seen.contains(&Item::Key(write.round.number));
+        let is_empty = !self.writes.iter().any(|it| !it.round.is_apart && shows(it));
+        if is_empty
+            && !is_last
+            && let Some(excuse) = excuses::for_empty_state(self, round.machine)
+        {
+            self.excused.insert(excuse);
+            round.is_apart = true;
+            return;
+        }
+        self.established.insert(round.machine);
+        self.alone.remove(&round.machine);
+        self.uncarried.clear();
+        let mut wrong: BTreeMap<&str, BTreeSet<Item>> = BTreeMap::new();
+        for write in self.writes.iter().filter(|it| it.acknowledged < round.number) {
+            if !(is_last || write.item.is_key()) || self.is_in_effect(write, seen) {
+                continue;
+            }
+            if let Some(excuse) = excuses::for_loss(write) {
+                self.excused.insert(excuse);
+            } else if write.round.is_apart && !is_last {
+                self.uncarried.push(write.item);
+            } else {
+                let what = match (write.is_delete, write.round.is_apart) {
+                    (true, _) => "has revived",
+                    (_, true) => "was never brought",
+                    _ => "has lost",
+                };
+                wrong.entry(what).or_default().insert(write.item);
+            }
+        }
+        for write in self.writes.iter_mut().filter(|it| it.acknowledged < round.number && shows(it))
+        {
+            write.copies.insert(round.holder);
+        }
+        if !wrong.is_empty() {
+            let texts = wrong.iter().map(|(what, items)| {
+                let some: Vec<_> = items.iter().take(4).collect();
+                format!("{what} {} items, such as {some:?}", items.len())
+            });
+            let texts = texts.collect::<Vec<_>>().join(", and ");
+            self.find(format!("machine {} is ready, but {texts}", round.machine));
+        }
+    }
+
+    /// Returns `true` if `seen` has the effect of `write`, or of a write that may have followed it.
+    fn is_in_effect(&self, write: &Write, seen: &BTreeSet<Item>) -> bool {
+        match write.item {
+            item if write.is_delete => !seen.contains(&item),
+            Item::Counter(_) => seen.range(write.item..=Item::Counter(u64::MAX)).next().is_some(),
+            Item::Setting(_) => {
+                seen.range(Item::Setting(1)..=Item::Setting(u64::MAX)).any(|value| {
+                    let source = self.writes.iter().find(|it| it.item == *value);
+                    source.is_none_or(|it| {
+                        !it.round.is_apart && it.acknowledged >= write.round.number
+                    })
+                })
+            }
+            item => seen.contains(&item) || self.doomed.contains(&item),
+        }
+    }
+}

@@ -1,0 +1,220 @@
+//! Clients that read and write through a node for as long as it says that it is ready.
+//!
+//! They report each answer to the checker. Invariant: no write is sent twice.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate::Node;
+use quorate::command::settings::{Setting, Settings};
+use quorate::command::users::{Rules, UsersChange};
+use quorate::command::{Reply, Request};
+use quorate::node::status::State;
+use tokio::time::{Instant, sleep};
+
+use super::checker::{Holder, Item, Round, Shared};
+use crate::sim::clients::newer::request;
+
+/// How long a ready node may leave a client without an answer.
+const PATIENCE: Duration = Duration::from_secs(10);
+/// How often a waiting client checks that its node is still ready.
+const POLL: Duration = Duration::from_millis(200);
+/// How long [`Work::Load`] lasts.
+pub(super) const LOAD: Duration = Duration::from_millis(200);
+
+/// What a client does.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Work {
+    /// Reads the keys.
+    Read,
+    /// Reads and writes keys.
+    Write,
+    /// Also writes a user, a function, a setting and a claim's save.
+    WriteAll,
+    /// Reads and writes keys without a pause.
+    Load,
+    /// Reads everything. This deletes the users, because a node has no call that lists them.
+    Last,
+}
+
+/// A client inside one process.
+#[derive(Debug)]
+pub(super) struct Client {
+    pub(super) node: Node,
+    pub(super) machine: usize,
+    pub(super) holder: Holder,
+    pub(super) checker: Shared,
+}
+
+impl Client {
+    /// Returns `true` if all of `work` was answered.
+    pub(super) async fn run(&self, work: Work) -> bool {
+        let begun = Instant::now();
+        let watch = async {
+            while begun.elapsed() < PATIENCE {
+                sleep(POLL).await;
+                if self.node.status().node.state != State::Ready {
+                    return;
+                }
+            }
+            let text = format!(
+                "machine {} is ready, but serves no {work:?} for {PATIENCE:?}",
+                self.machine
+            );
+            self.checker.lock().find(text);
+        };
+        let rounds = async {
+            while Box::pin(self.round(work)).await.is_none() {
+                sleep(POLL).await;
+            }
+            while work == Work::Load && begun.elapsed() < LOAD {
+                sleep(LOAD / 20).await;
+                Box::pin(self.round(work)).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = rounds => true,
+            () = watch => false,
+        }
+    }
+
+    async fn round(&self, work: Work) -> Option<()> {
+        let mut round = self.checker.lock().begin(self.machine, self.holder);
+        let mut seen = self.read_keys().await?;
+        if work == Work::Last {
+            self.read_others(&mut seen).await?;
+        }
+        self.checker.lock().read(&mut round, &seen, work == Work::Last);
+        if !matches!(work, Work::Read | Work::Last) {
+            self.write_keys(round, &seen).await?;
+        }
+        if work == Work::WriteAll {
+            self.write_others(round).await;
+        }
+        Some(())
+    }
+
+    async fn ask(&self, requests: Vec<Request>) -> Option<Vec<Reply>> {
+        self.node.execute(requests).await.into_iter().map(Result::ok).collect()
+    }
+
+    async fn read_keys(&self) -> Option<BTreeSet<Item>> {
+        let replies = self.ask(vec![command("KEYS *"), command("GET counter")]).await?;
+        let [Reply::Array(keys) | Reply::Set(keys), counter] = replies.as_slice() else {
+            return None;
+        };
+        let item = |key| {
+            number(key, "key-").map(Item::Key).or_else(|| number(key, "token-").map(Item::Token))
+        };
+        Some(keys.iter().filter_map(item).chain(number(counter, "").map(Item::Counter)).collect())
+    }
+
+    async fn read_others(&self, seen: &mut BTreeSet<Item>) -> Option<()> {
+        let items: BTreeSet<_> = self.checker.lock().writes.iter().map(|it| it.item).collect();
+        let (mut asked, mut requests) = (Vec::new(), Vec::new());
+        for item in items {
+            requests.push(match item {
+                Item::User(n) => delete_user(n),
+                Item::Function(n) => command(&format!("FCALL f{n} 0")),
+                Item::Claim(n) => {
+                    let saved = self.node.saved(format!("claim-{n}").as_bytes()).await.ok()?;
+                    seen.extend(saved.map(|_| item));
+                    continue;
+                }
+                _ => continue,
+            });
+            asked.push(item);
+        }
+        let answers = asked.into_iter().zip(self.ask(requests).await?);
+        seen.extend(answers.filter(|(_, reply)| *reply == Reply::Integer(1)).map(|(item, _)| item));
+        let setting = self.node.settings().get(Setting::KeyMax);
+        seen.insert(Item::Setting(setting.saturating_sub(key_max(0))));
+        Some(())
+    }
+
+    async fn write_keys(&self, round: Round, seen: &BTreeSet<Item>) -> Option<()> {
+        let n = round.number;
+        let mut writes = vec![
+            (Item::Key(n), false, command(&format!("SET key-{n} 1"))),
+            (Item::Token(n), false, command(&format!("SET token-{n} 1"))),
+            (Item::Counter(0), false, command("INCR counter")),
+        ];
+        for item in seen {
+            if let Item::Token(old) = item {
+                writes.push((*item, true, command(&format!("DEL token-{old}"))));
+            }
+        }
+        self.write(round, writes).await
+    }
+
+    /// Writes the other kinds of state. A cluster may refuse them until its feature level has risen.
+    async fn write_others(&self, round: Round) -> Option<()> {
+        let n = round.number;
+        let library =
+            format!("#!lua name=l{n}\nredis.register_function('f{n}', function() return 1 end)");
+        let user = UsersChange::Set(format!("user-{n}").into(), Rules::parse(&["on".into()]).ok()?);
+        let mut writes = vec![
+            (Item::User(n), false, user.into()),
+            (Item::Function(n), false, request(["FUNCTION", "LOAD", &library])),
+            (Item::Setting(n), false, command(&format!("QUORATE.SET key_max {}", key_max(n)))),
+        ];
+        if let Some(old) = self.spare_user().filter(|_| !round.is_apart) {
+            writes.push((Item::User(old), true, delete_user(old)));
+        }
+        self.write(round, writes).await?;
+        let claim = self.node.claim(format!("claim-{n}").as_bytes()).await.ok()??;
+        claim.save("saved".into()).await.ok()?;
+        self.checker.lock().acknowledge(round, Item::Claim(n), false);
+        Some(())
+    }
+
+    /// Returns a user to delete. The first user always stays.
+    fn spare_user(&self) -> Option<u64> {
+        let checker = self.checker.lock();
+        let mut users = checker.writes.iter().filter_map(|write| match write.item {
+            Item::User(n) if !checker.doomed.contains(&write.item) => Some(n),
+            _ => None,
+        });
+        users.nth(1)
+    }
+
+    /// Sends requests in one batch. Each comes with its item, and with whether it deletes that.
+    async fn write(&self, round: Round, writes: Vec<(Item, bool, Request)>) -> Option<()> {
+        let (items, requests): (Vec<_>, Vec<_>) = writes
+            .into_iter()
+            .map(|(item, is_delete, request)| ((item, is_delete), request))
+            .unzip();
+        self.checker.lock().doomed.extend(items.iter().filter(|it| it.1).map(|it| it.0));
+        let replies = self.ask(requests).await?;
+        let mut checker = self.checker.lock();
+        for ((item, is_delete), reply) in items.into_iter().zip(&replies) {
+            match (item, reply) {
+                (_, Reply::Error(_) | Reply::Integer(0)) => {}
+                (Item::Counter(_), Reply::Integer(value)) => {
+                    checker.acknowledge(round, Item::Counter(value.unsigned_abs()), false);
+                }
+                _ => checker.acknowledge(round, item, is_delete),
+            }
+        }
+        (!replies.iter().any(|reply| matches!(reply, Reply::Error(_)))).then_some(())
+    }
+}
+
+fn command(line: &str) -> Request {
+    request(line.split(' '))
+}
+
+fn delete_user(round: u64) -> Request {
+    UsersChange::Delete(vec![format!("user-{round}").into()]).into()
+}
+
+/// Returns the value that a round gives to the setting.
+fn key_max(round: u64) -> u64 {
+    Settings::default().get(Setting::KeyMax) + round
+}
+
+fn number(reply: &Reply, prefix: &str) -> Option<u64> {
+    let Reply::Bulk(bytes) = reply else { return None };
+    str::from_utf8(bytes).ok()?.strip_prefix(prefix)?.parse().ok()
+}

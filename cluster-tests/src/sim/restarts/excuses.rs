@@ -1,0 +1,62 @@
+//! Every exception to the promise that the checker accepts, with its reason and its condition.
+//!
+//! Invariant: a condition uses only what clients saw and what happened to the machines.
+
+use super::checker::{Checker, Item, Write};
+
+/// A reason why something is not a finding.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Excuse {
+    /// A write is lost because nothing is left to read it from. A folder was destroyed after the
+    /// write, every voter that had shown it has lost its folder, and every other process that had
+    /// shown it has ended.
+    EveryCopyDestroyed,
+    /// A machine serves without the fleet's state because it cannot tell its start from the first
+    /// one. It has never had that state in its folder, its URL lists addresses, and it reached none
+    /// that has. The fleet's state must still win, whole.
+    EmptyMachineAlone,
+    /// A write to such a machine is set aside because the fleet's state wins. This does not cover
+    /// new keys, which conflict with nothing and must be carried over.
+    SetAsideAfterYielding,
+    /// The fleet waits for `recover` because a machine that may have a newer state never returns.
+    /// This does not cover a machine that left a healthy fleet cleanly, and it excuses no loss.
+    MachineNeverReturns,
+    /// The fleet waits for `recover` because a data folder that may have had a newer state is lost.
+    /// This excuses no loss.
+    DataFolderLost,
+    /// A node with a data folder stops after `recover` at another node, because only the operator
+    /// may discard a data folder. It is started again with an empty one.
+    ReplacedByRecover,
+}
+
+/// Returns the excuse for an acknowledged write that has no effect any more.
+pub(super) fn for_loss(write: &Write) -> Option<Excuse> {
+    if write.has_seen_destruction && write.copies.is_empty() {
+        return Some(Excuse::EveryCopyDestroyed);
+    }
+    (write.round.is_apart && !matches!(write.item, Item::Key(_)))
+        .then_some(Excuse::SetAsideAfterYielding)
+}
+
+/// Returns the excuse for a machine that serves nothing of the fleet's state.
+pub(super) fn for_empty_state(checker: &Checker, machine: usize) -> Option<Excuse> {
+    (!checker.has_name && checker.alone.contains(&machine)).then_some(Excuse::EmptyMachineAlone)
+}
+
+/// Returns the excuse for a wait after a machine has lost its folders.
+pub(super) fn for_wait(
+    is_removed: bool,
+    is_durable: bool,
+    has_left_cleanly: bool,
+) -> Option<Excuse> {
+    if is_removed {
+        (!has_left_cleanly).then_some(Excuse::MachineNeverReturns)
+    } else {
+        is_durable.then_some(Excuse::DataFolderLost)
+    }
+}
+
+/// Returns the excuse for a node that stops by itself.
+pub(super) fn for_exit(is_durable: bool, is_another_recovered: bool) -> Option<Excuse> {
+    (is_durable && is_another_recovered).then_some(Excuse::ReplacedByRecover)
+}

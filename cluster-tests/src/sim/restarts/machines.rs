@@ -1,0 +1,253 @@
+//! The machines of a fleet with their folders, locks and processes, the network, and the time.
+//!
+//! Process `n` runs on machine `n / 10`, so `n21` in a log is the second process of machine 2.
+//! Invariant: the destructors of a killed process cannot create, rename or remove a file.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use quorate::host::MemoryHost;
+use quorate::membership::Resolver;
+use quorate::node::config::Url;
+use quorate::storage::Survival;
+use quorate::transport::{Link, MemoryNetwork, Secret};
+use quorate::{Config, Node, rendezvous};
+use tokio::sync::watch;
+
+use super::checker::{Holder, Shared};
+use super::excuses::{self, Excuse};
+use super::plan::Plan;
+use crate::harness::chance::Chance;
+use crate::harness::failure::{Failure, Outcome};
+use crate::sim::host::{EPOCH, Host};
+use crate::sim::told;
+use crate::sim::world::BOOTED;
+
+/// The length of a step, which is also the round trip between two processes.
+pub(super) const TICK: Duration = Duration::from_millis(10);
+/// How many process numbers each machine has.
+pub(super) const SLOTS: usize = 10;
+
+/// A fleet that follows a plan.
+#[derive(Debug)]
+pub(super) struct Fleet {
+    pub(super) plan: Plan,
+    pub(super) now: Duration,
+    pub(super) network: MemoryNetwork,
+    pub(super) hosts: BTreeMap<usize, Host>,
+    pub(super) checker: Shared,
+    pub(super) chance: Chance,
+    /// The machines that have been started and not removed.
+    pub(super) present: watch::Sender<BTreeSet<usize>>,
+    /// The machines on one side of the cut.
+    pub(super) apart: Vec<usize>,
+    /// The machines that are down because they left a healthy fleet cleanly.
+    pub(super) left_cleanly: BTreeSet<usize>,
+    /// Why the fleet may wait for an operator.
+    pub(super) may_wait: Option<Excuse>,
+    /// The process at which an operator ran `recover`.
+    pub(super) recovered: Option<usize>,
+    pub(super) is_verbose: bool,
+    locks: Vec<MemoryHost>,
+    root: PathBuf,
+}
+
+fn address(process: usize) -> SocketAddr {
+    let byte = |number| u8::try_from(number).unwrap_or(u8::MAX);
+    SocketAddr::from(([10, 0, byte(process / SLOTS), 1], 7370 + u16::from(byte(process % SLOTS))))
+}
+
+impl Fleet {
+    /// Returns the machines of `plan`, with their folders in `root`. No process runs yet.
+    pub(super) fn new(plan: Plan, root: &Path, rng_seed: u64, is_verbose: bool) -> Self {
+        let mut chance = Chance::new(Some(rng_seed));
+        let network = MemoryNetwork::stepped(chance.next());
+        network.set_default(Link { delay: Duration::ZERO, ..Link::default() });
+        let firsts = (0..plan.machines).map(|machine| machine * SLOTS);
+        let processes = firsts.chain(plan.doubles.iter().map(|machine| machine * SLOTS + 1));
+        let host = |it| (it, Host::new(it, address(it), plan.durable.contains(&(it / SLOTS))));
+        let checker = Shared::default();
+        checker.lock().has_name = plan.has_name;
+        seeded::set_clocks(Duration::from_millis(EPOCH), BOOTED);
+        Self {
+            now: Duration::ZERO,
+            network,
+            hosts: processes.map(host).collect(),
+            checker,
+            present: watch::Sender::default(),
+            apart: Vec::new(),
+            left_cleanly: BTreeSet::new(),
+            may_wait: None,
+            recovered: None,
+            is_verbose,
+            locks: (0..plan.machines).map(|_| MemoryHost::booted(chance.next())).collect(),
+            root: root.to_owned(),
+            chance,
+            plan,
+        }
+    }
+
+    /// Returns the processes of `machines`, running or not.
+    pub(super) fn processes(&self, machines: &[usize]) -> Vec<usize> {
+        self.hosts.keys().copied().filter(|it| machines.contains(&(it / SLOTS))).collect()
+    }
+
+    pub(super) fn running(&self) -> impl Iterator<Item = usize> {
+        self.hosts.values().filter(|host| host.is_alive()).map(|host| host.number)
+    }
+
+    fn folder(&self, machine: usize) -> PathBuf {
+        self.root.join(format!("machine-{machine}"))
+    }
+
+    fn url(&self, machine: usize) -> Outcome<Url> {
+        let servers = (0..self.plan.machines).filter(|it| self.plan.worker != Some(*it));
+        let list: Vec<_> = servers.map(|it| address(it * SLOTS).to_string()).collect();
+        let seeds = if self.plan.has_name { "fleet.test".to_owned() } else { list.join(",") };
+        let options = if self.plan.worker == Some(machine) { "?vote=false" } else { "" };
+        let url = format!("quorate://{}@{seeds}{options}", Secret::generate([7; 32]).to_text());
+        url.parse::<Url>().map_err(|error| Failure::new(error.to_string()))
+    }
+
+    /// Starts a process, unless it runs.
+    pub(super) fn start(&mut self, process: usize) -> Outcome {
+        let machine = process / SLOTS;
+        let (folder, url) = (self.folder(machine), self.url(machine)?);
+        let Some(host) = self.hosts.get_mut(&process).filter(|host| !host.is_alive()) else {
+            return Ok(());
+        };
+        self.present.send_if_modified(|present| present.insert(machine));
+        self.left_cleanly.remove(&machine);
+        let (present, worker) = (self.present.subscribe(), self.plan.worker);
+        let mut config = Config::default();
+        config.node.resolver = Some(Resolver::new(move |_: &str| {
+            present
+                .borrow()
+                .iter()
+                .filter(|it| worker != Some(**it))
+                .map(|it| address(it * SLOTS))
+                .collect()
+        }));
+        (config.node.listen, config.node.advertise) = (host.address, Some(host.address));
+        config.node.host = Some(format!("machine-{machine}"));
+        config.node.data_dir = host.disk().map(|_| folder.join(format!("data-{process}")));
+        fs::create_dir_all(config.node.data_dir.as_ref().unwrap_or(&folder))?;
+        told::turn(self.now, process);
+        let (locks, rng_seed) = (&self.locks[machine], self.chance.bytes());
+        host.start_with(&self.network, locks, self.now, rng_seed, async |parts| {
+            match rendezvous::assemble_in_fleet(&folder.join("meet"), &url, config, parts).await {
+                Ok(node) => Ok((node, None)),
+                Err(error) => Err(Failure::new(format!("n{process} does not start: {error}"))),
+            }
+        })
+    }
+
+    /// Ends a process, if it runs. No file is being written, since a step waits for all threads.
+    pub(super) fn kill(&mut self, process: usize, survival: Survival) -> Outcome {
+        let (folder, hidden) = (self.folder(process / SLOTS), self.root.join("hidden"));
+        let Some(host) = self.hosts.get_mut(&process) else { return Ok(()) };
+        let Some(id) = host.node().map(Node::id) else { return Ok(()) };
+        // A file in place of the folder makes every path below it fail.
+        fs::rename(&folder, &hidden)?;
+        fs::write(&folder, "")?;
+        told::turn(self.now, process);
+        host.kill(&self.network, survival);
+        fs::remove_file(&folder)?;
+        fs::rename(&hidden, &folder)?;
+        self.locks[process / SLOTS].kill(id);
+        self.checker.lock().destroy(Holder::Process(process));
+        Ok(())
+    }
+
+    pub(super) fn reboot(&mut self, machine: usize) -> Outcome {
+        self.processes(&[machine])
+            .into_iter()
+            .try_for_each(|it| self.kill(it, Survival::Nothing))?;
+        self.locks[machine] = MemoryHost::booted(self.chance.next());
+        Ok(())
+    }
+
+    /// Reboots a machine without its folders. If it `is_removed`, it also leaves the DNS name.
+    pub(super) fn destroy(&mut self, machine: usize, is_removed: bool) -> Outcome {
+        self.reboot(machine)?;
+        fs::remove_dir_all(self.folder(machine))?;
+        self.hosts.values_mut().filter(|host| host.number / SLOTS == machine).for_each(Host::wipe);
+        self.checker.lock().destroy(Holder::Machine(machine));
+        self.present.send_if_modified(|present| is_removed && present.remove(&machine));
+        let is_durable = self.plan.durable.contains(&machine);
+        let excuse =
+            excuses::for_wait(is_removed, is_durable, self.left_cleanly.contains(&machine));
+        self.may_wait = self.may_wait.or(excuse);
+        Ok(())
+    }
+
+    /// Cuts `machines` off from the others, and ends any earlier cut.
+    pub(super) fn cut(&mut self, machines: &[usize]) {
+        self.network.heal();
+        self.apart = machines.to_vec();
+        let inside = self.processes(machines);
+        for outer in self.hosts.keys().filter(|it| !inside.contains(it)) {
+            for inner in &inside {
+                self.network.cut(address(*inner), address(*outer));
+                self.network.cut(address(*outer), address(*inner));
+            }
+        }
+    }
+
+    /// Advances the time by one step. Fails on a finding.
+    pub(super) fn tick(&mut self) -> Outcome {
+        self.now += TICK;
+        seeded::set_clocks(Duration::from_millis(EPOCH) + self.now, BOOTED + self.now);
+        self.network.advance_to(self.now);
+        let mut ended = Vec::new();
+        for host in self.hosts.values_mut() {
+            told::turn(self.now, host.number);
+            host.step_by(TICK);
+            if host.has_left() || host.failure().is_some() {
+                ended.push((host.number, host.failure()));
+            }
+        }
+        for (process, failure) in ended {
+            self.kill(process, Survival::Everything)?;
+            if let Some(why) = failure {
+                self.restart_failed(process, &why)?;
+            }
+        }
+        if self.now.subsec_millis() == 0 {
+            self.note_who_is_alone();
+        }
+        self.checker.lock().finding.take().map_or(Ok(()), |text| Err(Failure::new(text)))
+    }
+
+    fn restart_failed(&mut self, process: usize, why: &str) -> Outcome {
+        let is_durable = self.plan.durable.contains(&(process / SLOTS));
+        let excuse = excuses::for_exit(is_durable, self.recovered.is_some_and(|it| it != process))
+            .ok_or_else(|| Failure::new(format!("n{process} has stopped by itself: {why}")))?;
+        self.checker.lock().excused.insert(excuse);
+        self.hosts.entry(process).and_modify(Host::wipe);
+        self.start(process)
+    }
+
+    /// Tells the checker which empty machines reach no running seed of the established fleet.
+    fn note_who_is_alone(&self) {
+        let mut checker = self.checker.lock();
+        let machines = || self.running().map(|process| process / SLOTS);
+        for machine in machines() {
+            let established = &checker.established;
+            let is_reached = |other: usize| {
+                established.contains(&other)
+                    && self.plan.worker != Some(other)
+                    && self.apart.contains(&other) == self.apart.contains(&machine)
+            };
+            if !established.is_empty()
+                && !established.contains(&machine)
+                && !machines().any(is_reached)
+            {
+                checker.alone.insert(machine);
+            }
+        }
+    }
+}

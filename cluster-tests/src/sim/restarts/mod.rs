@@ -1,0 +1,62 @@
+//! Restarts the machines of a fleet, and checks from the clients' side that the newest state wins.
+//!
+//! `named`, `orders` and `random` make a `plan`, and `steps` performs it on the `machines`. The
+//! `clients` report to the `checker`, which accepts only the `excuses`. Invariant: nothing here
+//! knows how nodes decide to bootstrap, wait or yield.
+
+mod checker;
+mod clients;
+mod excuses;
+mod machines;
+mod named;
+mod orders;
+mod plan;
+mod random;
+mod steps;
+
+use std::ops::Range;
+
+use self::machines::Fleet;
+use self::plan::Plan;
+use super::run::{Report, digest, on_seeded_thread};
+use crate::harness::failure::{Failure, Outcome};
+
+/// Returns the names of the named plans.
+pub(super) fn named_plans() -> Vec<String> {
+    named::all().into_iter().map(|(name, _)| name.to_owned()).collect()
+}
+
+/// Returns the names of the orders in `range`.
+pub(super) fn order_plans(range: Range<u64>) -> Vec<String> {
+    let end = range.end.min(orders::all().len() as u64);
+    (range.start..end).map(|number| format!("order-{number}")).collect()
+}
+
+/// Returns the names of the random plans in `range`.
+pub(super) fn random_plans(range: Range<u64>) -> Vec<String> {
+    range.map(|number| format!("seed-{number}")).collect()
+}
+
+/// Returns the plan called `name`, and its number if it has one.
+fn find(name: &str) -> Option<(Plan, Option<u64>)> {
+    let number = |prefix| name.strip_prefix(prefix)?.parse::<u64>().ok();
+    if let Some(number) = number("seed-") {
+        return Some((random::draw(number), Some(number)));
+    }
+    if let Some(number) = number("order-") {
+        return Some((orders::all().get(usize::try_from(number).ok()?)?.plan(), Some(number)));
+    }
+    named::all().into_iter().find(|(it, _)| *it == name).map(|(_, plan)| (plan, None))
+}
+
+/// Runs the plan called `name` up to its first finding.
+pub(super) fn run(name: &str, is_verbose: bool) -> Outcome<Report> {
+    let (plan, number) =
+        find(name).ok_or_else(|| Failure::new(format!("no plan is called {name}")))?;
+    let root = tempfile::tempdir_in("/dev/shm").or_else(|_| tempfile::tempdir())?;
+    let (path, rng_seed) = (root.path().to_owned(), digest(name.as_bytes()));
+    let (report, ()) = on_seeded_thread(rng_seed, move || {
+        (Fleet::new(plan, &path, rng_seed, is_verbose).run(), ())
+    })?;
+    Ok(Report { seed: number.unwrap_or(0), ..report })
+}

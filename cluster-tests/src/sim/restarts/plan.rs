@@ -1,0 +1,117 @@
+//! A fleet, and the steps that happen to it.
+//!
+//! `steps.rs` performs them. Machines are numbered from 0.
+
+use std::fmt;
+
+/// One thing that happens. Lists hold machines, which take the step at the same moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Step {
+    /// Starts the processes that do not run.
+    Start(Vec<usize>),
+    /// Asks all processes to leave, and waits until they have.
+    Stop(Vec<usize>),
+    /// Kills all processes.
+    Kill(Vec<usize>),
+    /// Stops one process, given by its machine and its number there.
+    StopProcess(usize, usize),
+    /// Kills one process.
+    KillProcess(usize, usize),
+    /// Kills all processes, and begins another boot with the same folders.
+    Reboot(Vec<usize>),
+    /// Reboots a machine without its folders.
+    RebootEmpty(usize),
+    /// Takes a machine away for good.
+    Remove(usize),
+    /// Cuts the machines off from all others.
+    Cut(Vec<usize>),
+    /// Ends the cut.
+    Heal,
+    /// Reads and writes at every ready node.
+    Write,
+    /// Starts clients that write without a pause, into the next step.
+    Load,
+    /// Waits for this many milliseconds.
+    Wait(u64),
+    /// Waits until the machines are ready, or for a little longer than a lone start takes.
+    Await(Vec<usize>),
+    /// Waits a bounded time until three nodes vote, or all that may.
+    AwaitVotes,
+    /// Requires that all running nodes become one ready cluster.
+    Settle,
+}
+
+/// A fleet and its steps.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Plan {
+    /// The number of machines, with those that come later.
+    pub(super) machines: usize,
+    /// The machines that run two processes.
+    pub(super) doubles: Vec<usize>,
+    /// The machines whose processes have data folders.
+    pub(super) durable: Vec<usize>,
+    /// A machine with `vote=false`. It is not a seed.
+    pub(super) worker: Option<usize>,
+    /// Whether the URL has a DNS name. It lists a machine from its first start until its removal.
+    pub(super) has_name: bool,
+    /// Whether `recover` is ruled out, even after a machine was lost.
+    pub(super) is_unattended: bool,
+    pub(super) steps: Vec<Step>,
+}
+
+impl Plan {
+    /// Returns a plan without steps, for machines with one process and a list of addresses.
+    pub(super) fn new(machines: usize) -> Self {
+        Self { machines, ..Self::default() }
+    }
+
+    /// Appends `steps`, and then a write.
+    pub(super) fn then(mut self, steps: impl IntoIterator<Item = Step>) -> Self {
+        self.steps.extend(steps.into_iter().chain([Step::Write]));
+        self
+    }
+
+    /// Starts machine 0, so that it leads, and then the others of the first `count` together.
+    pub(super) fn form(mut self, count: usize) -> Self {
+        self.steps.extend([Step::Start(vec![0]), Step::Settle]);
+        if count > 1 {
+            self.steps.extend([Step::Start((1..count).collect()), Step::Settle]);
+        }
+        self.then([Step::AwaitVotes])
+    }
+
+    /// Starts `machines` together, and gives them time to become ready.
+    pub(super) fn start(self, machines: &[usize]) -> Self {
+        self.then([Step::Start(machines.to_vec()), Step::Await(machines.to_vec())])
+    }
+
+    /// Replaces a machine as a rolling update does.
+    pub(super) fn replace(self, old: usize, new: usize) -> Self {
+        self.then([Step::Start(vec![new]), Step::Settle])
+            .then([Step::Stop(vec![old]), Step::Remove(old)])
+    }
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").replace(['[', ']', ' '], ""))
+    }
+}
+
+impl fmt::Display for Plan {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let seeds = if self.has_name { "a DNS name" } else { "a list of addresses" };
+        write!(f, "{} machines, {seeds}", self.machines)?;
+        for (what, machines) in [
+            ("two processes", self.doubles.as_slice()),
+            ("data folders", self.durable.as_slice()),
+            ("vote=false", self.worker.as_slice()),
+        ] {
+            if !machines.is_empty() {
+                write!(f, ", {what} on {machines:?}")?;
+            }
+        }
+        f.write_str(":")?;
+        self.steps.iter().try_for_each(|step| write!(f, " {step}"))
+    }
+}

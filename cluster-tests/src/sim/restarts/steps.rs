@@ -1,0 +1,303 @@
+//! Performs the steps of a plan, and the checks at its end.
+//!
+//! Invariant: every wait has a bound, and ends as soon as its condition holds.
+
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use quorate::node::Status;
+use quorate::node::status::State;
+use quorate::storage::Survival;
+use tokio::sync::mpsc;
+
+use super::checker::{Holder, Item};
+use super::clients::{Client, LOAD, Work};
+use super::machines::{Fleet, SLOTS, TICK};
+use super::plan::Step;
+use crate::harness::failure::{Outcome, ensure};
+use crate::harness::figures::note;
+use crate::sim::run::Report;
+use crate::sim::setup::odds;
+
+/// How often a wait asks the nodes for their status.
+const POLL: Duration = Duration::from_millis(200);
+/// How long a write waits for an election.
+const ELECTION_MAX: Duration = Duration::from_secs(1);
+/// How long [`Step::Await`] waits.
+const START_MAX: Duration = Duration::from_millis(6_400);
+/// How long a leave, a change of the voters, a merge or a recovery may take.
+const CHANGE_MAX: Duration = Duration::from_secs(15);
+/// How long a whole fleet may take to become one ready cluster.
+const SETTLE_MAX: Duration = Duration::from_secs(45);
+
+impl Fleet {
+    /// Performs the plan up to its first finding.
+    pub(super) fn run(mut self) -> Report {
+        let mut steps = self.plan.steps.clone().into_iter().zip(1..);
+        let outcome = steps
+            .try_for_each(|(step, n)| {
+                self.perform(&step).map_err(|it| it.during(format!("step {n}, {step}")))
+            })
+            .and_then(|()| self.finish().map_err(|it| it.during("the end")));
+        let findings = outcome.err().map(|finding| {
+            vec![format!("at {:.2?}, {finding}", self.now), format!("plan: {}", self.plan)]
+        });
+        let checker = self.checker.lock();
+        let mut report = Report {
+            findings: findings.unwrap_or_default(),
+            virtual_ms: u64::try_from(self.now.as_millis()).unwrap_or(u64::MAX),
+            nodes: self.hosts.len(),
+            ok: checker.writes.len() as u64,
+            counts: checker.excused.iter().map(|it| (format!("excused by {it:?}"), 1)).collect(),
+            datagrams: self.network.trace().sent,
+            ..Report::default()
+        };
+        let saves = checker.writes.iter().filter(|it| matches!(it.item, Item::Claim(_))).count();
+        report.counts.insert("writes of all kinds of state".to_owned(), saves as u64);
+        report
+    }
+
+    fn perform(&mut self, step: &Step) -> Outcome {
+        if self.is_verbose {
+            note(format!("{:>9.3} {step}    [{}]", self.now.as_secs_f64(), self.describe()));
+        }
+        match step {
+            Step::Start(machines) => {
+                self.processes(machines).into_iter().try_for_each(|it| self.start(it))?;
+                self.tick()?;
+            }
+            Step::Stop(machines) => {
+                let stays =
+                    self.running().any(|it| !machines.contains(&(it / SLOTS)) && self.may_vote(it));
+                if stays && self.is_healthy() {
+                    self.left_cleanly.extend(machines);
+                }
+                self.stop(&self.processes(machines))?;
+            }
+            Step::Kill(machines) => {
+                for process in self.processes(machines) {
+                    self.kill(process, Survival::Everything)?;
+                }
+            }
+            Step::StopProcess(machine, slot) => self.stop(&[machine * SLOTS + slot])?,
+            Step::KillProcess(machine, slot) => {
+                self.kill(machine * SLOTS + slot, Survival::Everything)?
+            }
+            Step::Reboot(machines) => machines.iter().try_for_each(|it| self.reboot(*it))?,
+            Step::RebootEmpty(machine) => self.destroy(*machine, false)?,
+            Step::Remove(machine) => self.destroy(*machine, true)?,
+            Step::Cut(machines) => self.cut(machines),
+            Step::Heal => self.cut(&[]),
+            Step::Write => self.write()?,
+            Step::Load => {
+                self.spawn_clients(Work::Load, Work::Load);
+                let time = self.chance.between(LOAD / 4, LOAD);
+                self.wait(time)?;
+            }
+            Step::Wait(millis) => self.wait(Duration::from_millis(*millis))?,
+            Step::Await(machines) => {
+                let awaited = self.processes(machines);
+                self.until(START_MAX, POLL, |fleet| {
+                    awaited.iter().all(|it| fleet.ready(*it).is_some())
+                })?;
+            }
+            Step::AwaitVotes => {
+                let wanted = self.running().filter(|it| self.may_vote(*it)).count().min(3);
+                self.until(CHANGE_MAX, POLL, |fleet| {
+                    fleet
+                        .running()
+                        .all(|it| fleet.ready(it).is_some_and(|it| it.voters.len() >= wanted))
+                })?;
+            }
+            Step::Settle => self.settle()?,
+        }
+        Ok(())
+    }
+
+    fn wait(&mut self, time: Duration) -> Outcome {
+        let end = self.now + time;
+        while self.now < end {
+            self.tick()?;
+        }
+        Ok(())
+    }
+
+    /// Returns `true` as soon as `is_done` does, or `false` after `most`.
+    fn until(
+        &mut self,
+        most: Duration,
+        every: Duration,
+        is_done: impl Fn(&Self) -> bool,
+    ) -> Outcome<bool> {
+        let end = self.now + most;
+        while !is_done(self) {
+            if self.now >= end {
+                return Ok(false);
+            }
+            self.wait(every)?;
+        }
+        Ok(true)
+    }
+
+    fn may_vote(&self, process: usize) -> bool {
+        self.plan.worker != Some(process / SLOTS)
+    }
+
+    /// Returns the status of a process if it is ready. Otherwise checks that it gives a reason.
+    fn ready(&self, process: usize) -> Option<Status> {
+        let status = self.hosts[&process].status()?;
+        let is_ready = status.node.state == State::Ready;
+        if !is_ready && status.node.reason.as_ref().is_none_or(String::is_empty) {
+            self.checker.lock().find(format!("n{process} waits, and gives no reason"));
+        }
+        is_ready.then_some(status)
+    }
+
+    /// Returns `true` if all running nodes are ready in one cluster, whose leader is among them.
+    fn is_one(&self) -> bool {
+        let all: Option<Vec<_>> = self.running().map(|it| self.ready(it)).collect();
+        let all = all.unwrap_or_default();
+        let views: BTreeSet<_> =
+            all.iter().map(|it| (&it.cluster.formation, it.raft.leader)).collect();
+        views.len() == 1 && all.iter().any(|it| it.raft.leader == Some(it.node.id))
+    }
+
+    /// Returns `true` if nothing is cut or down, and all nodes are one cluster.
+    fn is_healthy(&self) -> bool {
+        let present: Vec<_> = self.present.borrow().iter().copied().collect();
+        self.apart.is_empty() && self.running().eq(self.processes(&present)) && self.is_one()
+    }
+
+    fn describe(&self) -> String {
+        let nodes = self.hosts.values().filter_map(|host| {
+            let Status { node, cluster, voters, .. } = host.status()?;
+            let detail = node.reason.or(cluster.formation).unwrap_or_default();
+            Some(format!("n{} {:?}, {} voters: {detail}", host.number, node.state, voters.len()))
+        });
+        nodes.collect::<Vec<_>>().join(" | ")
+    }
+
+    fn stop(&mut self, processes: &[usize]) -> Outcome {
+        processes.iter().for_each(|it| self.hosts[it].leave());
+        let have_left = self
+            .until(CHANGE_MAX, TICK, |fleet| !fleet.running().any(|it| processes.contains(&it)))?;
+        ensure(have_left, || format!("a leave takes over {CHANGE_MAX:?}: {}", self.describe()))
+    }
+
+    /// Starts a client at each ready node: a random one does `one`, and the rest do `others`.
+    /// The returned channel gets a message for each that succeeds, and closes when all have ended.
+    fn spawn_clients(&mut self, one: Work, others: Work) -> mpsc::Receiver<()> {
+        let ready: Vec<_> = self.running().filter_map(|it| Some((it, self.ready(it)?))).collect();
+        let chosen = self.chance.below(ready.len());
+        let (done, results) = mpsc::channel(self.hosts.len());
+        for (place, (process, status)) in ready.into_iter().enumerate() {
+            let (machine, checker, done) = (process / SLOTS, self.checker.clone(), done.clone());
+            let votes = status.voters.contains(&status.node.id);
+            let holder = if votes { Holder::Machine(machine) } else { Holder::Process(process) };
+            let work = if place == chosen { one } else { others };
+            self.hosts[&process].spawn(|node| async move {
+                let client = Client { node, machine, holder, checker };
+                if client.run(work).await {
+                    let _is_awaited = done.try_send(()).is_ok();
+                }
+            });
+        }
+        results
+    }
+
+    /// Runs clients to their end, and returns how many have succeeded.
+    fn serve(&mut self, one: Work, others: Work) -> Outcome<usize> {
+        let results = self.spawn_clients(one, others);
+        self.until(CHANGE_MAX, TICK, |_| results.is_closed())?;
+        Ok(results.len())
+    }
+
+    fn write(&mut self) -> Outcome {
+        let is_first = self.checker.lock().writes.iter().all(|it| it.item.is_key());
+        let work =
+            if is_first || odds(&mut self.chance, 35) { Work::WriteAll } else { Work::Write };
+        let is_any_ready = |fleet: &Self| fleet.running().any(|it| fleet.ready(it).is_some());
+        if !is_any_ready(self) {
+            return Ok(());
+        }
+        if self.serve(work, Work::Write)? == 0 && self.until(ELECTION_MAX, POLL, is_any_ready)? {
+            self.serve(work, Work::Write)?;
+        }
+        // This read shows the checker who has a copy.
+        self.serve(Work::Read, Work::Read).map(drop)
+    }
+
+    /// Returns `true` if the fleet is one cluster that answers at every node within `most`.
+    fn becomes_one(&mut self, most: Duration) -> Outcome<bool> {
+        let end = self.now + most;
+        while self.now < end {
+            let is_one = self.until(5 * POLL, POLL, Self::is_one)?;
+            if self.serve(Work::Read, Work::Read)? == self.running().count() && is_one {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    fn settle(&mut self) -> Outcome {
+        if let Some(excuse) = self.may_wait.filter(|_| !self.plan.is_unattended)
+            && !self.becomes_one(CHANGE_MAX)?
+            && self.recover()?
+        {
+            self.checker.lock().excused.insert(excuse);
+        }
+        let is_one = self.becomes_one(SETTLE_MAX)?;
+        let help = self.recovered.map(|it| format!(" and recover at n{it}")).unwrap_or_default();
+        ensure(is_one, || {
+            format!("not one ready cluster after {SETTLE_MAX:?}{help}: {}", self.describe())
+        })
+    }
+
+    /// Runs `recover` at a node that advises it, and prefers the one that has shown the latest
+    /// write. Returns `true` if a node has accepted.
+    fn recover(&mut self) -> Outcome<bool> {
+        let advises = |process: &usize| {
+            let reason = self.hosts[process].status().and_then(|status| status.node.reason);
+            reason.is_some_and(|reason| reason.contains("recover"))
+        };
+        let mut waiting: Vec<_> = self.running().filter(advises).collect();
+        waiting.sort_by_key(|&process| {
+            let own = [Holder::Machine(process / SLOTS), Holder::Process(process)];
+            let latest = self.checker.lock().writes.iter().rposition(|write| {
+                !write.round.is_apart && own.iter().any(|it| write.copies.contains(it))
+            });
+            Reverse((latest, self.hosts[&process].status().map(|status| status.raft.last_log)))
+        });
+        for process in waiting {
+            let (done, result) = mpsc::channel(1);
+            self.recovered = Some(process);
+            self.hosts[&process].spawn(|node| async move {
+                let _is_told = node.recover().await.is_ok() && done.try_send(()).is_ok();
+            });
+            if self.until(CHANGE_MAX, TICK, |_| result.is_closed())? && !result.is_empty() {
+                return Ok(true);
+            }
+        }
+        self.recovered = None;
+        Ok(false)
+    }
+
+    /// Requires one cluster, gives a merge time to show its effects, and reads all of the state.
+    fn finish(&mut self) -> Outcome {
+        self.perform(&Step::Settle)?;
+        self.write()?;
+        let end = self.now + CHANGE_MAX;
+        loop {
+            self.wait(3 * POLL)?;
+            self.settle()?;
+            if self.now >= end || self.checker.lock().uncarried.is_empty() {
+                break;
+            }
+        }
+        let served = self.serve(Work::Last, Work::Read)?;
+        ensure(served == self.running().count(), || {
+            format!("the last read fails: {}", self.describe())
+        })
+    }
+}
