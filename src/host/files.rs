@@ -153,6 +153,15 @@ impl LockFile {
         }
     }
 
+    pub(super) fn repair(&self, is_durable: bool) -> Result<(), Error> {
+        let mut file = self.file.lock();
+        if file.is_some() && !self.path.exists() {
+            self.folder.parent().filter(|outer| !outer.exists()).map_or(Ok(()), prepare)?;
+            *file = Self::hold(&self.folder, self.node, is_durable)?.file.into_inner();
+        }
+        Ok(())
+    }
+
     pub(super) fn release(&self, is_let_go: bool) {
         let file = self.file.lock().take();
         let is_counted_on = self.unshared.lock().is_some();
@@ -181,7 +190,8 @@ pub(super) fn is_of_earlier_boot(folder: &Path, node: NodeId) -> bool {
     let (Ok(file), Ok(boot)) = (File::open(path_of(folder, node)), boot()) else {
         return false;
     };
-    !read(&file).unwrap_or_default().is_of(&boot)
+    // Without a boot id, any file may be.
+    boot == NO_BOOT || !read(&file).unwrap_or_default().is_of(&boot)
 }
 
 fn path_of(folder: &Path, node: NodeId) -> PathBuf {

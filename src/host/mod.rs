@@ -94,7 +94,7 @@ impl Place {
         }
     }
 
-    /// Tells whether `node` has left a lock file before the machine was last started. Cost: opens one file.
+    /// Tells whether `node` may have left a lock file before the machine was last started. Cost: opens one file.
     pub(crate) fn is_of_earlier_boot(&self, node: NodeId) -> bool {
         match self {
             Self::Folder(folder) => files::is_of_earlier_boot(folder, node),
@@ -223,6 +223,11 @@ impl Host {
         {
             tracing::warn!(%error, "the lock file of this process could not be renewed");
         }
+    }
+
+    /// Creates the lock file and its folder again, if they were removed.
+    pub(crate) fn repair(&self, is_durable: bool) -> Result<(), Error> {
+        if let Hold::File(file) = &*self.0 { file.repair(is_durable) } else { Ok(()) }
     }
 
     /// Lets the lock go, once the node has stopped for good. One that the others have let go leaves

@@ -41,6 +41,8 @@ const ALERT: Duration = Duration::from_millis(100);
 const LET_GO: Duration = Duration::from_millis(1);
 /// How often the locks are looked at though nothing tells of a change.
 const CALM: Duration = Duration::from_millis(500);
+/// Interval between checks that the lock file still exists.
+const REPAIR_INTERVAL: Duration = Duration::from_secs(2);
 /// How often this process makes its own lock file young.
 const RENEW: Duration = Duration::from_secs(3600);
 
@@ -120,7 +122,24 @@ fn leadership(shared: &Survival) -> (Vote, Option<NodeId>) {
 
 /// Looks at the locks. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
-    tokio::join!(end_sessions(Arc::clone(&shared)), moved::run(&shared));
+    tokio::join!(end_sessions(Arc::clone(&shared)), moved::run(&shared), keep_lock(&shared));
+}
+
+/// Protects this process's lock file from sweepers of temporary files.
+async fn keep_lock(shared: &Survival) {
+    let (host, mut renewed, mut has_warned) = (&shared.replica.links.host, Instant::now(), false);
+    loop {
+        beat::next(REPAIR_INTERVAL).await;
+        if let Err(error) = host.repair(shared.replica.log.is_durable())
+            && !std::mem::replace(&mut has_warned, true)
+        {
+            tracing::warn!(%error, "the lock file of this process is gone, and cannot be created again");
+        }
+        if renewed.elapsed() > RENEW {
+            renewed = Instant::now();
+            host.renew();
+        }
+    }
 }
 
 async fn end_sessions(shared: Arc<Survival>) {
@@ -131,7 +150,6 @@ async fn end_sessions(shared: Arc<Survival>) {
     let mut tried = None;
     let mut seen_alive = BTreeSet::new();
     let (mut last_vote, mut led_here) = (None, None);
-    let mut renewed = Instant::now();
     loop {
         pace.next(&shared, last_vote, is_anybody_dead).await;
         // In this order: the lock's holder is then the process that won this vote, or a later one.
@@ -140,10 +158,6 @@ async fn end_sessions(shared: Arc<Survival>) {
             led_here = Some(vote);
         }
         last_vote = Some(vote);
-        if renewed.elapsed() > RENEW {
-            renewed = Instant::now();
-            shared.replica.links.host.renew();
-        }
         let open = shared.replica.state.sessions().borrow().clone();
         told.retain(|session, (_, at)| open.contains_key(session) && at.elapsed() < AGAIN);
         let dead = look(&shared, &open, &mut seen_alive);
