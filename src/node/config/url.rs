@@ -15,8 +15,7 @@ use crate::transport::Secret;
 
 const SCHEME: &str = "quorate://";
 const FORM: &str = "the form is quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value], and `quorate keygen --url HOST` makes one";
-const OPTIONS: &str =
-    "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state";
+const OPTIONS: &str = "lost_majority, lost_majority_after, join_only, vote, voters, zone, advertise, keep_state, bootstrap_wait";
 /// The most hosts of a URL.
 const HOSTS_MAX: usize = 256;
 /// A longer word is not repeated in an error: it may be a secret in the wrong place.
@@ -44,6 +43,8 @@ pub struct Url {
     pub(crate) cluster: Option<Label>,
     pub(crate) advertise: Option<IpAddr>,
     pub(crate) keep_state: Option<Duration>,
+    /// How long an empty node waits for silent addresses of a DNS name before it bootstraps.
+    pub(crate) bootstrap_wait: Option<Duration>,
     lost_majority: Option<LostMajority>,
     lost_majority_after: Option<Duration>,
     join_only: Option<bool>,
@@ -117,6 +118,7 @@ impl FromStr for Url {
             cluster: cluster.map(label).transpose()?,
             advertise: None,
             keep_state: None,
+            bootstrap_wait: None,
             lost_majority: None,
             lost_majority_after: None,
             join_only: None,
@@ -207,6 +209,7 @@ impl Url {
             ("lost_majority", _) => return Err(not("wait or continue")),
             ("lost_majority_after", _) => self.lost_majority_after = time()?,
             ("keep_state", _) => self.keep_state = time()?,
+            ("bootstrap_wait", _) => self.bootstrap_wait = time()?,
             ("join_only", _) => self.join_only = switch()?,
             ("vote", _) => self.vote = switch()?,
             ("voters", "1" | "3" | "5") => self.voters = value.parse().ok(),
@@ -289,6 +292,7 @@ mod tests {
             (format!("quorate://{secret}@a?secret={secret}"), "'secret' is not an option"),
             (format!("quorate://{secret}@a?lost_majority={secret}"), "wait or continue"),
             (format!("quorate://{secret}@a?keep_state=10"), "a time"),
+            (format!("quorate://{secret}@a?bootstrap_wait=soon"), "a time"),
         ] {
             let error = text.parse::<Url>().unwrap_err().to_string();
             assert!(error.contains(named) && !error.contains("c0ffee"), "{error}");
