@@ -3,6 +3,7 @@
 //! Does not know Raft or the content of entries. Invariants: data reported as durable survives a
 //! power cut; damage gives an error that names the file and offset, never wrong data.
 
+pub(crate) mod aside;
 mod backup;
 mod crc;
 mod disk;

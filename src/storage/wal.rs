@@ -285,6 +285,22 @@ impl<E> Wal<E> {
         Ok((wal, recovered))
     }
 
+    /// Sets the log and the snapshots aside, and begins an empty log that has only the slots `kept`.
+    pub(super) fn reset(&mut self, kept: &[u8]) {
+        let mut slots = self.slots.clone();
+        slots.retain(|slot, _| kept.contains(slot));
+        let open = |()| Self::open(Arc::clone(&self.disk), self.layout, self.encode, slots);
+        match self
+            .failure
+            .clone()
+            .map_or_else(|| super::aside::begin(&*self.disk), Err)
+            .and_then(open)
+        {
+            Ok((wal, _)) => *self = wal,
+            Err(error) => self.failure = Some(error),
+        }
+    }
+
     /// Takes away what stands behind the last frame, and segments that do not belong to the log.
     fn clean_tail(&mut self) -> Result<(), Error> {
         let failed = |what| Error::io(self.disk.place(&name_of(self.number)), what);

@@ -27,6 +27,8 @@ pub type Done = Box<dyn FnOnce(Result<(), Error>) + Send>;
 struct WriteBatch<E> {
     writes: Vec<Write<E>>,
     done: Done,
+    /// The slots to keep, if the log is to be reset first.
+    reset: Option<&'static [u8]>,
 }
 
 enum Queue<E> {
@@ -91,15 +93,27 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
     /// # Cancel safety
     /// What is cancelled before it was queued is never written, and `done` is dropped.
     pub async fn submit(&self, writes: Vec<Write<E>>, done: Done) {
+        self.submit_with(None, writes, done).await;
+    }
+
+    /// Like [`Self::submit`]. With `reset`, first sets all files aside, and keeps only those slots.
+    /// No other write may be queued then.
+    pub(crate) async fn submit_with(
+        &self,
+        reset: Option<&'static [u8]>,
+        writes: Vec<Write<E>>,
+        done: Done,
+    ) {
         match &self.queue {
             Queue::Thread(outbox) => {
                 if let Err(mpsc::error::SendError(batch)) =
-                    outbox.send(WriteBatch { writes, done }).await
+                    outbox.send(WriteBatch { writes, done, reset }).await
                 {
                     (batch.done)(Err(self.failure().unwrap_or(Error::Ended)));
                 }
             }
             Queue::Inline(wal) => {
+                reset.into_iter().for_each(|kept| wal.lock().reset(kept));
                 let written = wal.lock().write(std::iter::once(&writes));
                 note(&self.failure, &written);
                 done(written);
@@ -116,7 +130,7 @@ impl<E: Send + Sync + 'static> LogWriter<E> {
             Queue::Thread(outbox) => {
                 let (done, durable) = std::sync::mpsc::sync_channel(1);
                 let done: Done = Box::new(move |written| _ = done.send(written));
-                let sent = outbox.blocking_send(WriteBatch { writes, done });
+                let sent = outbox.blocking_send(WriteBatch { writes, done, reset: None });
                 sent.map_err(|_| self.failure().unwrap_or(Error::Ended))?;
                 durable.recv().map_err(|_| Error::Ended)?
             }
@@ -146,7 +160,8 @@ fn run<E>(mut wal: Wal<E>, mut inbox: mpsc::Receiver<WriteBatch<E>>, failure: &O
     let (mut writes, mut waiting) = (Vec::new(), Vec::new());
     while let Some(first) = inbox.blocking_recv() {
         let mut next = Some(first);
-        while let Some(WriteBatch { writes: batch, done }) = next {
+        while let Some(WriteBatch { writes: batch, done, reset }) = next {
+            reset.into_iter().for_each(|kept| wal.reset(kept));
             writes.push(batch);
             waiting.push(done);
             next = (writes.len() < DRAIN_MAX).then(|| inbox.try_recv().ok()).flatten();

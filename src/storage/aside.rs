@@ -1,0 +1,60 @@
+//! Sets the log and the snapshots of a data folder aside, so that its node can begin empty.
+//!
+//! Invariant: after a power cut, the next start finds all of the old files in place, or none.
+
+use std::io;
+
+use super::disk::Disk;
+use super::error::Error;
+
+/// Exists while the files are being renamed.
+const MARKER: &str = "yielding";
+/// Prefix of the files that were set aside.
+const PREFIX: &str = "yielded-";
+
+/// Sets the files aside, in place of those from an earlier call.
+pub(super) fn begin(disk: &dyn Disk) -> Result<(), Error> {
+    let mark = || {
+        let names = disk.list()?;
+        names.iter().filter(|it| it.starts_with(PREFIX)).try_for_each(|it| disk.remove(it))?;
+        disk.create(MARKER)?;
+        disk.sync_folder()
+    };
+    mark().map_err(Error::io(disk.place(""), "set its files aside"))?;
+    finish(disk)
+}
+
+/// Completes an interrupted [`begin`], if there was one.
+pub(crate) fn finish(disk: &dyn Disk) -> Result<(), Error> {
+    let names = disk.list().map_err(Error::io(disk.place(""), "list the folder"))?;
+    if !names.iter().any(|it| it == MARKER) {
+        return Ok(());
+    }
+    let rename = || -> io::Result<()> {
+        for name in names.iter().filter(|it| it.starts_with("log-") || it.starts_with("snapshot-"))
+        {
+            disk.rename(name, &format!("{PREFIX}{name}"))?;
+        }
+        disk.sync_folder()?;
+        disk.remove(MARKER)?;
+        disk.sync_folder()
+    };
+    rename().map_err(Error::io(disk.place(""), "set its files aside"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::storage::SimDisk;
+
+    #[test]
+    fn a_start_completes_an_interrupted_move_and_begins_none() {
+        let (disk, names) = (SimDisk::new(), ["snapshot-1", "yielded-log-1"]);
+        names.iter().for_each(|name| drop(disk.create(name).unwrap()));
+        finish(&disk).unwrap();
+        assert_eq!(disk.list().unwrap(), names);
+        disk.create(MARKER).unwrap();
+        finish(&disk).unwrap();
+        assert_eq!(disk.list().unwrap(), ["yielded-log-1", "yielded-snapshot-1"]);
+    }
+}
