@@ -4,7 +4,6 @@
 //! a snapshot file; see `storage`. Invariant: a backup has every write that was acknowledged before
 //! the backup was requested.
 
-use std::collections::BTreeMap;
 use std::io::{BufRead, Read};
 use std::path::Path;
 use std::sync::Arc;
@@ -16,10 +15,12 @@ use crate::codec;
 use crate::command::{self, Action, Entry, Level};
 use crate::consensus::Consensus;
 use crate::consensus::error::Error;
+use crate::consensus::replica::history::History;
 use crate::consensus::replica::raft::{SnapshotMeta, foreign_id};
-use crate::consensus::replica::recorder::{Reach, Recorder};
+use crate::consensus::replica::record::{Position, Record};
+use crate::consensus::replica::recorder::Recorder;
 use crate::consensus::survival::formation;
-use crate::ids::{FormationId, NodeId};
+use crate::ids::NodeId;
 use crate::keyspace::{self, Keyspace, Limits, Restore, Snapshot};
 use crate::rdb::{self, FileReader, LeftOut};
 use crate::storage::{self, BackupFile, Encoder};
@@ -119,26 +120,26 @@ impl Backup {
         Ok(Self { index: meta.last_log_id.map_or(0, |id| id.index()), keyspace })
     }
 
-    /// Gives the index of a backup, and reads nothing else of it.
-    pub(crate) fn index_of(path: &Path) -> Option<u64> {
-        let head = BackupFile::open(path).ok()?.next()?.ok()?;
-        Some(codec::decode::<SnapshotMeta>(&head).ok()?.last_log_id?.index())
+    /// Reads the position of a saved state from its head. The only voter needs no holder but itself.
+    pub(crate) fn position_of(path: &Path) -> Option<Position> {
+        let meta: SnapshotMeta = codec::decode(&BackupFile::open(path).ok()?.next()?.ok()?).ok()?;
+        let (last, members) = (meta.last_log_id?, meta.last_membership.membership());
+        let position = match members.voter_ids().count() {
+            2.. => Position::new(last, members, &super::SessionPeers::new()),
+            _ => Position::at(last),
+        };
+        // Its incarnation is not known, so its term cannot be compared.
+        Some(Position { leader: None, ..position })
     }
 
-    /// Ends all sessions, with what is bound to them.
-    pub(crate) fn without_sessions(mut self) -> Self {
-        self.keyspace.end_all_sessions();
-        self
+    pub(crate) const fn new(index: u64, keyspace: Keyspace) -> Self {
+        Self { index, keyspace }
     }
 
     /// Applies an entry that came after it.
     pub(crate) fn apply(&mut self, index: u64, entry: &Entry) {
         self.keyspace.apply(index, entry);
         self.index = index;
-    }
-
-    pub(crate) const fn index(&self) -> u64 {
-        self.index
     }
 
     pub(crate) const fn level(&self) -> Level {
@@ -271,27 +272,39 @@ impl Consensus {
     }
 
     /// Has `recorder` told of each change of the state from now on. The first one stays.
-    pub(crate) fn record_by(&self, recorder: Arc<dyn Recorder>) {
-        self.shared.replica.state.recorder.get_or_init(|| recorder);
+    pub(crate) fn record_by(&self, recorder: &Arc<dyn Recorder>) {
+        let state = &self.shared.replica.state;
+        state.recorder.get_or_init(|| Arc::clone(recorder));
+        state.record_position(&**recorder);
     }
 
-    /// The incarnation whose entries this node applies.
-    pub(crate) fn formations(&self) -> watch::Receiver<FormationId> {
-        self.shared.replica.links.formations()
+    /// Returns the history whose entries this node applies.
+    pub(crate) fn histories(&self) -> watch::Receiver<History> {
+        self.shared.replica.links.histories()
     }
 
-    /// How far the state of this node reaches, without what is only in its log.
-    pub(crate) fn reach(&self) -> Reach {
-        let (epoch, applied) = (
-            self.shared.replica.links.formation().epoch,
-            self.shared.replica.state.applied_index(),
-        );
-        Reach {
-            epoch,
-            applied,
-            limits: self.shared.replica.state.limits(),
-            unapplied: BTreeMap::new(),
+    /// Returns a copy on this machine that is ahead of this node's log.
+    pub(crate) async fn newer_copy(&self) -> Option<Record> {
+        self.shared.newer_copy().await
+    }
+
+    /// Passes the entries that a stopped node has not applied to its recorder. Another node may have
+    /// acknowledged them. They are not applied, so no caller here takes them for committed.
+    pub(crate) fn record_unapplied(&self) {
+        let replica = &self.shared.replica;
+        replica.engines.gate.lock().close();
+        let (Some(recorder), Some(own)) = (replica.state.recorder.get(), self.shared.own_record())
+        else {
+            return;
+        };
+        let first = replica.state.applied_index().saturating_add(1);
+        for entry in replica.log.read(first, u64::MAX, usize::MAX).iter().flat_map(|it| &it.entries)
+        {
+            if let openraft::EntryPayload::Normal(proposal) = &entry.payload {
+                recorder.applied(entry.log_id.index, &proposal.0);
+            }
         }
+        recorder.moved(own.position);
     }
 
     /// The lock of this node, for tests that kill it within their own process.
@@ -300,22 +313,12 @@ impl Consensus {
         self.shared.replica.links.host.clone()
     }
 
-    /// Tells whether this node votes, by what it has applied.
-    pub(crate) fn votes(&self) -> bool {
-        self.shared.replica.state.votes(self.shared.replica.node)
-    }
-
     /// Forms a cluster of this node alone that begins with the state of a backup.
     ///
     /// # Errors
     /// [`Error::Fatal`] when this node has a state of its own, or the engine refuses.
     pub async fn form_from(&self, backup: Backup) -> Result<(), Error> {
-        let shared = &self.shared;
-        if shared.replica.is_formed() {
-            let what = "a backup is restored into a new cluster only, and this node's data folder holds one";
-            return Err(Error::Fatal(what.to_owned()));
-        }
-        formation::begin_with(shared, shared.new_formation(), backup.into_parts()).await
+        formation::restore(&self.shared, backup.into_parts(), 0).await
     }
 }
 

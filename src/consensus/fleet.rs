@@ -7,9 +7,13 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use super::replica::wire::Call;
-use super::survival::formation;
+use super::survival::decision::{Verdict, Wait};
 use super::survival::probe::{self as probes, Report};
-use super::{Backup, Brought, Candidate, Consensus, Error, Traits};
+use super::survival::{census, formation, resume};
+use super::{
+    Backup, Brought, Candidate, Consensus, Error, History, Origin, Record, Surroundings, Traits,
+    newest,
+};
 use crate::codec;
 use crate::host::Evidence;
 use crate::ids::{FormationId, GroupId, NodeId};
@@ -31,14 +35,98 @@ impl Consensus {
         all.get(all.len().saturating_sub(1) / 2).copied().unwrap_or_default()
     }
 
-    /// Founds a cluster if all `others` promise, with the state that `stored` gives.
-    pub(crate) async fn found(
-        &self,
-        others: &[Candidate],
-        stored: impl Future<Output = Result<Option<Backup>, String>>,
-    ) -> Result<(), Error> {
-        let stored = async { Ok(stored.await.map_err(Error::Fatal)?.map(Backup::into_parts)) };
-        formation::found(&self.shared, others, stored).await
+    pub(crate) fn set_surroundings(&self, surroundings: Surroundings) {
+        *self.shared.census.surroundings.lock() = surroundings;
+    }
+
+    /// Returns the highest index that this node or its machine remembers, or zero.
+    pub(crate) fn remembered(&self) -> u64 {
+        let records = self.shared.machine_records();
+        let index = records.iter().map(|it| it.position.index.max(1)).max();
+        index.unwrap_or(self.is_between_clusters().into())
+    }
+
+    /// Returns whether no node in reach knows of a state.
+    pub(crate) fn may_bootstrap(&self) -> bool {
+        self.shared.census.verdict() == Some(Verdict::Bootstrap)
+    }
+
+    /// Bootstraps an empty cluster, if all `others` promise.
+    pub(crate) async fn found(&self, others: &[Candidate], origin: Origin) -> Result<(), Error> {
+        formation::found(&self.shared, others, origin).await
+    }
+
+    /// Begins a cluster with a backup, in place of all copies in the fleet.
+    pub(crate) async fn restore(&self, backup: Backup, others: &[Candidate]) -> Result<(), Error> {
+        let view = census::take(&self.shared, others).await;
+        if let Some((_, leader)) = view.others.iter().find_map(|it| it.report.leader.as_ref()) {
+            let address = leader.address;
+            return Err(Error::Fatal(format!(
+                "the fleet is running, with its leader at {address}; stop it before you restore a backup"
+            )));
+        }
+        let latest = view.records().map(|it| it.formation().founded_at()).max();
+        formation::restore(&self.shared, backup.into_parts(), latest.unwrap_or(0)).await
+    }
+
+    /// Returns the addresses of the machines that may have a newer copy than this one.
+    pub(crate) fn holders(&self) -> Vec<SocketAddr> {
+        let records = self.shared.machine_records();
+        let holders = newest(&records).into_iter().flat_map(|it| &it.position.holders);
+        let remote = holders.filter(|(node, _)| records.iter().all(|it| it.node != *node));
+        remote.map(|(_, placement)| placement.address).collect()
+    }
+
+    pub(crate) fn is_durable(&self) -> bool {
+        self.shared.replica.log.is_durable()
+    }
+
+    pub(crate) fn history(&self) -> History {
+        self.shared.replica.links.history()
+    }
+
+    /// Ends the provisional status of this node's cluster.
+    pub(crate) fn establish(&self) {
+        self.shared.learn_history(&History { origin: Origin::Established, ..self.history() });
+    }
+
+    /// Keeps the only voter from electing itself, or lets it. Returns whether this node is that voter.
+    pub(crate) fn hold_election(&self, is_held: bool) -> bool {
+        let replica = &self.shared.replica;
+        let is_alone = replica.voters() == [replica.node].into();
+        if is_alone || !is_held {
+            replica.raft().runtime_config().elect(!is_held);
+        }
+        is_alone
+    }
+
+    /// Takes the warning that this node has continued with a state that may be old.
+    pub(crate) fn take_warning(&self) -> Option<String> {
+        self.shared.census.warning.lock().take()
+    }
+
+    /// Describes what a node without a cluster waits for.
+    pub(crate) fn awaited(&self) -> Option<String> {
+        let wait = self.shared.census.wait().filter(|_| !self.shared.replica.is_member());
+        wait.map(|wait| wait.to_string()).or_else(|| self.outranked())
+    }
+
+    /// Describes why this node's cluster is not the fleet's, although it has a leader.
+    pub(super) fn outranked(&self) -> Option<String> {
+        let wait = self.shared.census.wait().filter(|it| matches!(it, Wait::Outranked(_)));
+        wait.map(|wait| wait.to_string())
+    }
+
+    /// Reads a stored copy, and queues it for a merge into this node's cluster.
+    pub(crate) async fn bring(&self, copy: &Record) -> Result<(), Error> {
+        let keyspace = resume::load(&self.shared, copy).await?;
+        self.shared.splits.bring(copy, keyspace, &self.history());
+        Ok(())
+    }
+
+    /// Returns whether this node has brought a state that its cluster does not hold yet.
+    pub(crate) fn is_merging(&self) -> bool {
+        self.shared.splits.is_merging()
     }
 
     /// Tells whether this node has left an incarnation and has no state of another yet.
@@ -55,7 +143,7 @@ impl Consensus {
 
     /// Tells whether this node has a leader that a quorum follows.
     pub(crate) fn is_led(&self) -> bool {
-        self.shared.replica.is_member() && self.shared.observers.is_led()
+        self.shared.has_leader()
     }
 
     /// The index of the last entry that this node has applied.

@@ -54,10 +54,12 @@ use self::observers::shared::Observers;
 pub(crate) use self::replica::budget::Budget;
 use self::replica::cluster_time::ClusterTime;
 use self::replica::engine::Engines;
+pub(crate) use self::replica::history::{History, Origin};
 use self::replica::lease::Lease;
 use self::replica::links::Links;
 pub(crate) use self::replica::peers::{Traits, settled};
-pub(crate) use self::replica::recorder::{Inherited, Reach, Recorder};
+pub(crate) use self::replica::record::{Kind, Position, Record, newest};
+pub(crate) use self::replica::recorder::Recorder;
 use self::replica::restart::{PROMISE_MAX, VoteGate};
 use self::replica::settings::Followed;
 pub(crate) use self::replica::settings::{Conduct, Own, as_compared};
@@ -91,11 +93,12 @@ pub use self::session::receipts::Receipt;
 pub(crate) use self::session::receipts::Receipts;
 pub(crate) use self::session::tracking::{Inbox, Invalid, Tracker, Trackers};
 pub use self::status::{Role, Status};
+pub(crate) use self::survival::census::Surroundings;
 pub use self::survival::formation::{Candidate, Expect};
-pub use self::survival::reform::{Recovered, Refusal};
+pub use self::survival::recover::{Recovered, Refusal};
 use self::survival::shared::Survival;
 pub(crate) use self::survival::split::Brought;
-use self::survival::{formation, reform, split};
+use self::survival::{formation, recover, split};
 use self::tasks::Inboxes;
 use self::voters::leave;
 pub use self::voters::memory::LastDecision;
@@ -395,7 +398,7 @@ impl Consensus {
     /// # Errors
     /// [`Refusal::Led`] when this node, or one that answers it, has a leader with a quorum.
     pub async fn recover(&self) -> Result<Recovered, Refusal> {
-        reform::recover(&self.shared).await
+        recover::recover(&self.shared, true).await
     }
 
     /// Waits until the engine has failed; gives why. A node whose consensus has failed must stop.

@@ -20,7 +20,7 @@ use crate::consensus::requests::features::review;
 use crate::consensus::requests::{propose, read_index, showing};
 use crate::consensus::survival::formation::is_open;
 use crate::consensus::survival::shared::Survival;
-use crate::consensus::survival::{deaths, reform, split, survey};
+use crate::consensus::survival::{deaths, recover, reform, resume, split, survey};
 use crate::consensus::users;
 use crate::consensus::voters::leave;
 use crate::ids::FormationId;
@@ -102,11 +102,20 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
         Call::Found { formation, .. } if !is_open(shared, formation) => {
             Answer::Refused { reason: "has left that formation".to_owned() }
         }
+        Call::Found { initiator, .. } if !shared.census.allows_bootstrap(initiator) => {
+            Answer::Refused { reason: "knows of a state".to_owned() }
+        }
         Call::Found { initiator, formation, settings } => {
             shared.first_promise.promise_with(&shared.replica, initiator, formation, *settings)
         }
         Call::Describe { support } => shared.requests.describe(support),
-        Call::Probe { about, call_back } => shared.report(&about, call_back).await,
+        Call::Probe { about, call_back } => shared.answer_probe(&about, call_back).await,
+        Call::Resume { founder, from, next } => resume::answer(shared, founder, from, next).await,
+        Call::Recover => {
+            // It must not end half done with the caller's stream.
+            let done = tokio::spawn(recover::answer(Arc::clone(shared))).await;
+            done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
+        }
         Call::Withdraw { formation } => shared.first_promise.withdraw(&shared.replica, formation),
         Call::Reformed { formation, node, placement } => {
             reform::reformed(shared, formation, node, placement)
@@ -122,11 +131,7 @@ async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> A
         }
         Call::Dead { session, is_durable } => deaths::take(shared, session, is_durable).await,
         Call::Return { node } => split::let_return(shared, node).await,
-        Call::Succeed { next, beyond } => {
-            // It must not end half done with the caller's stream.
-            let done = tokio::spawn(reform::succeed(Arc::clone(shared), next, beyond)).await;
-            done.unwrap_or_else(|error| Answer::Refused { reason: error.to_string() })
-        }
+        Call::Succeed { next, .. } => resume::succeed(shared, next),
         Call::Quorum { vote, is_lost } => {
             shared.observers.contact.hear_of_quorum(vote, is_lost);
             Answer::Done
@@ -216,6 +221,8 @@ async fn answer_raft(shared: &Survival, call: Call) -> Answer {
         | Call::Quorum { .. }
         | Call::Return { .. }
         | Call::Succeed { .. }
+        | Call::Resume { .. }
+        | Call::Recover
         | Call::Ready { .. } => Answer::Refused { reason: "not a message of Raft".to_owned() },
     }
 }

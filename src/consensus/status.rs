@@ -178,7 +178,7 @@ impl Consensus {
             sessions,
             waiting,
             bound,
-            halted: shared.loss.reason(),
+            halted: shared.loss.reason().or_else(|| self.outranked()),
             origin: shared.loss.origin(),
             log: shared.replica.log.size(),
             follows: shared.observers.upstream.node(),

@@ -20,7 +20,7 @@ use super::requests::reads::{self, Reading};
 use super::requests::{read_index, sessions, showing, submit, unix_time, writer};
 use super::session::batch::Submission;
 use super::survival::shared::Survival;
-use super::survival::{deaths, proof, recovery, retiming};
+use super::survival::{census, deaths, proof, recovery, retiming};
 use super::voters::manager;
 
 /// What the tasks take their work from.
@@ -67,7 +67,8 @@ pub(super) fn start(
     tasks.spawn(alarm("long entries").over(showing::run(Arc::clone(requests))));
     tasks.spawn(alarm("deaths").over(deaths::run(Arc::clone(shared))));
     tasks.spawn(alarm("recovery").over(recovery::run(Arc::clone(shared))));
-    tasks.spawn(alarm("proof").over(proof::run(Arc::clone(shared))));
+    tasks.spawn(alarm("census").over(census::run(Arc::clone(shared))));
+    tasks.spawn(alarm("quorum").over(proof::admit_lost_quorum(Arc::clone(shared))));
     tasks.spawn(alarm("sessions").over(sessions::run(Arc::clone(requests))));
     tasks.spawn(alarm("unix time").over(unix_time::run(Arc::clone(requests))));
     tasks.spawn(alarm("manager").over(manager::run(Arc::clone(voters))));

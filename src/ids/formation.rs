@@ -9,6 +9,7 @@
 //!
 //! ```text
 //! lineage            12 bits set | 36 bits: when it was founded, in eighths of a second | 16 random bits
+//! of a restore       bit 43 set | 35 bits: that date, inverted | 8 random bits
 //! draw on a branch   12 bits set | 12 bits: depth | 8 bits: survivors | 16 bits drawn for the branch | 16 random bits
 //! ```
 
@@ -24,10 +25,14 @@ use super::Error;
 const MARK: u64 = 0xfff << 52;
 /// The bits of either that are random.
 const RANDOM: u64 = 0xffff;
+/// Marks the lineage of a restored backup. It is so low that it ranks first in every release.
+const RESTORED: u64 = 1 << 43;
+/// The bits of its date.
+const RESTORED_DATE: u64 = (1 << 35) - 1;
 
 /// The incarnations that share one history, in which each has all that the one before had
 /// acknowledged.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct Branch {
     lineage: u64,
     /// Zero for the branch that the lineage began with.
@@ -35,6 +40,12 @@ pub(crate) struct Branch {
 }
 
 impl Branch {
+    /// Parses a branch, and returns the lowest incarnation that it can have in `epoch`.
+    pub(crate) fn parse_at(text: &str, epoch: u64) -> Option<FormationId> {
+        let (lineage, bits) = text.split_once('-')?;
+        format!("{lineage}.{epoch}.{bits}").parse().ok()
+    }
+
     /// How many times survivors have branched off on the way to it.
     const fn depth(self) -> u64 {
         self.bits >> 40 & 0xfff
@@ -81,6 +92,33 @@ impl FormationId {
         Self { lineage, epoch: 1, draw: unmarked(draw) }
     }
 
+    /// Returns the first incarnation of a cluster that begins with a backup. It outranks all that
+    /// began before `now`.
+    pub(crate) fn restored(now: u64, draw: u64) -> Self {
+        let lineage = RESTORED | (!(now / 125) & RESTORED_DATE) << 8 | draw & 0xff;
+        Self { lineage, epoch: 1, draw: unmarked(draw) }
+    }
+
+    pub(crate) const fn is_restored(self) -> bool {
+        self.lineage / RESTORED == 1
+    }
+
+    /// Returns when the lineage began, in milliseconds since 1970, or zero if it has no date.
+    pub(crate) const fn founded_at(self) -> u64 {
+        if self.is_restored() {
+            (!(self.lineage >> 8) & RESTORED_DATE) * 125
+        } else if self.lineage & MARK == MARK {
+            ((self.lineage & !MARK) >> 16) * 125
+        } else {
+            0
+        }
+    }
+
+    /// Like [`Self::next`], but outranks any successor that survivors choose by themselves.
+    pub(crate) fn recovered(self, draw: u64) -> Self {
+        self.next(!(1 << 52) & !0xff | draw & 0xff)
+    }
+
     /// Gives the incarnation in which survivors of this one go on.
     #[must_use]
     pub fn next(self, draw: u64) -> Self {
@@ -102,10 +140,6 @@ impl FormationId {
     pub(crate) const fn branch(self) -> Branch {
         let has_branch = self.epoch > 1 && self.draw & MARK == MARK;
         Branch { lineage: self.lineage, bits: if has_branch { self.draw & !RANDOM } else { 0 } }
-    }
-
-    pub(crate) const fn has_branched(self) -> bool {
-        self.branch().bits != 0
     }
 
     /// Tells whether this one has all that `other` had acknowledged, which has ended.
@@ -191,6 +225,9 @@ mod tests {
         let (small, large) = (old.branch_off(1, u64::MAX), old.branch_off(4, 0));
         let order = [
             FormationId::first(7),
+            FormationId::restored(4_000, u64::MAX),
+            FormationId::restored(3_000, 0),
+            old.recovered(0),
             old.next(u64::MAX),
             old,
             large,

@@ -210,8 +210,7 @@ fn fleet(
     machine: Option<Arc<dyn Machine>>,
     (is_durable, is_simulated): (bool, bool),
 ) -> (Fleet, BTreeMap<String, String>) {
-    let founds = (BootstrapMode::of(config) == BootstrapMode::Any)
-        .then(|| machine.as_ref().map_or(0, |it| it.stored()));
+    let founds = (BootstrapMode::of(config) == BootstrapMode::Any).then_some(0);
     let mut facts = first_facts(config, is_durable, locks.boot(), founds);
     if !is_simulated {
         facts.extend(overview::process_facts());

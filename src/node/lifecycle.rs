@@ -111,10 +111,11 @@ pub(super) fn first_state(config: &Config) -> State {
 }
 
 /// Takes the node from its start to ready, and keeps its links in step with the sessions. Runs until the node leaves.
-pub(super) async fn run(node: Node, backup: Option<Backup>) {
+pub(super) async fn run(node: Node, mut backup: Option<Backup>) {
     node.limit_scripts();
     let way = BootstrapMode::of(&node.0.config);
-    let formed = match backup {
+    // With seeds, a restore first looks at the fleet.
+    let formed = match backup.take_if(|_| node.0.config.node.seeds.is_empty()) {
         Some(backup) => node.0.consensus.form_from(backup).await,
         None if way == BootstrapMode::Alone => node.0.consensus.form_alone().await,
         None => Ok(()),
@@ -124,7 +125,7 @@ pub(super) async fn run(node: Node, backup: Option<Backup>) {
     }
     tokio::join!(
         keep_links(node.clone()),
-        fleet::seek_cluster(&node, way),
+        fleet::seek_cluster(&node, way, backup),
         fleet::run(&node),
         tell_addresses(&node),
         tell_deaths(&node)

@@ -7,11 +7,8 @@ use std::fmt;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use bytes::Bytes;
-use tokio::sync::mpsc;
 
 use super::Node;
-use crate::consensus;
 
 /// Sees to it that the state outlives a node that leaves.
 #[async_trait]
@@ -39,21 +36,6 @@ impl Node {
     /// Waits until the other processes of this host that took part have left, so that this node has all that they answered.
     pub(crate) async fn outlast(&self, most: Duration) {
         self.0.consensus.outlast(most).await;
-    }
-
-    /// The state that this node has when it has stopped, as the pieces of a backup; none when other machines have taken over. A
-    /// process of this machine that has taken over may still be joining, and then begins again from what this node saves.
-    ///
-    /// # Errors
-    /// When the log cannot be read to its end.
-    pub(crate) async fn last_state(
-        &self,
-    ) -> Result<Option<mpsc::Receiver<Bytes>>, consensus::Error> {
-        let consensus = &self.0.consensus;
-        if consensus.is_relieved() && consensus.has_other_machines() {
-            return Ok(None);
-        }
-        consensus.state_at_stop().await.map(Some)
     }
 
     pub(super) async fn settle(&self) -> bool {

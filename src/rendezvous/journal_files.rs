@@ -1,6 +1,6 @@
 //! The names and the format of journal files.
 //!
-//! `replay.rs` reads them. Invariants: a journal counts only if its base exists; a file that
+//! `copies.rs` reads them. Invariants: a journal counts only if its base exists; a file that
 //! release 0.2.0 cannot read has a name that it ignores.
 //!
 //! ```text
@@ -9,7 +9,10 @@
 //! <node id>.<n>.entries  <node id>.<n>.log        a snapshot file without an end. Head: the index of the base. Each chunk: index and entry
 //! <node id>.<n>.epoch.<e>                         empty. The journal has reached epoch e. Release 0.2.0 writes none
 //! <node id>.<n>.branch                            the branch that it is of. Without it: any
+//! <node id>.<n>.branch.json                       its record: history, last leader and holders. Releases up to 0.3.0 only remove it
 //! ```
+//!
+//! Generation 0 has only records: the node's position, and its promises.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -21,10 +24,12 @@ use super::place::MeetingPlace;
 use super::saved::{SIZE_MAX, create_private, too_large};
 use crate::codec;
 use crate::command::{Entry, Level};
-use crate::ids::{Branch, NodeId};
+use crate::consensus::Record;
+use crate::ids::{Branch, FormationId, NodeId};
 use crate::storage::Encoder;
 
 const BRANCH: &str = "branch";
+pub(super) const RECORDS: &str = "branch.json";
 
 /// Names one journal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,6 +45,11 @@ impl JournalName {
         Self { node, generation, is_fenced: level >= Level::V0_3 }
     }
 
+    /// Names the records that a node keeps with or without a journal.
+    pub(super) const fn trace(node: NodeId) -> Self {
+        Self { node, generation: 0, is_fenced: false }
+    }
+
     pub(super) fn base(self) -> String {
         self.file(if self.is_fenced { "snapshot" } else { "base" })
     }
@@ -52,7 +62,7 @@ impl JournalName {
         self.file(&format!("epoch.{epoch}"))
     }
 
-    fn file(self, ending: &str) -> String {
+    pub(super) fn file(self, ending: &str) -> String {
         format!("{}.{}.{ending}", self.node, self.generation)
     }
 
@@ -62,7 +72,7 @@ impl JournalName {
     }
 
     /// The journal to which a file belongs, also an unfinished one.
-    fn of_file(file: &str) -> Option<Self> {
+    pub(super) fn of_file(file: &str) -> Option<Self> {
         let mut parts = file.split('.');
         let (node, generation) = (parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
         let is_fenced = match parts.next()? {
@@ -81,23 +91,22 @@ pub(super) struct JournalWriter {
     file: File,
     encoder: Encoder,
     bytes: u64,
-    epoch: u64,
-    branch: Option<Branch>,
+    formation: FormationId,
 }
 
 impl JournalWriter {
-    /// Begins the entries behind a base that stands at `index` of `epoch`.
+    /// Begins the entries behind the base that `record` describes.
     pub(super) fn create(
         place: &MeetingPlace,
         name: JournalName,
-        epoch: u64,
-        index: u64,
+        record: &Record,
     ) -> io::Result<Self> {
-        create_private(&place.path().join(name.epoch(epoch)))?;
         let mut file = create_private(&place.path().join(name.entries()))?;
-        let (encoder, head) = Encoder::begin(&codec::encode(&index));
+        let (encoder, head) = Encoder::begin(&codec::encode(&record.position.index));
         file.write_all(&head)?;
-        Ok(Self { name, file, encoder, bytes: 0, epoch, branch: None })
+        let mut writer = Self { name, file, encoder, bytes: 0, formation: FormationId::NONE };
+        writer.describe(place, record)?;
+        Ok(writer)
     }
 
     pub(super) const fn name(&self) -> JournalName {
@@ -108,27 +117,19 @@ impl JournalWriter {
         self.bytes
     }
 
-    /// Notes the branch that the next entries are of.
-    pub(super) fn mark(&mut self, place: &MeetingPlace, branch: Branch) -> io::Result<()> {
-        if self.branch != Some(branch) {
+    /// Writes the record that holds for the next entries, and the files that release 0.3.0 reads.
+    pub(super) fn describe(&mut self, place: &MeetingPlace, record: &Record) -> io::Result<()> {
+        let formation = record.formation();
+        place.write_records(self.name, &[record])?;
+        if std::mem::replace(&mut self.formation, formation) != formation {
+            create_private(&place.path().join(self.name.epoch(formation.epoch)))?;
             create_private(&place.path().join(self.name.file(BRANCH)))?
-                .write_all(branch.to_string().as_bytes())?;
-            self.branch = Some(branch);
+                .write_all(formation.branch().to_string().as_bytes())?;
         }
         Ok(())
     }
 
-    /// Appends an entry that was applied in `epoch`.
-    pub(super) fn append(
-        &mut self,
-        place: &MeetingPlace,
-        (epoch, index): (u64, u64),
-        entry: &Entry,
-    ) -> io::Result<()> {
-        if epoch > self.epoch {
-            create_private(&place.path().join(self.name.epoch(epoch)))?;
-            self.epoch = epoch;
-        }
+    pub(super) fn append(&mut self, index: u64, entry: &Entry) -> io::Result<()> {
         let piece = self.encoder.chunk(&codec::encode(&(index, entry)));
         self.bytes = self.bytes.saturating_add(piece.len() as u64);
         if self.bytes > (SIZE_MAX * 2_u64).as_u64() {
@@ -158,20 +159,55 @@ impl JournalWriter {
 
     /// Marks its files as fresh. Fails when one is gone.
     pub(super) fn touch(&self, place: &MeetingPlace) -> io::Result<()> {
-        [self.name.base(), self.name.entries(), self.name.epoch(self.epoch)].iter().try_for_each(
-            |name| {
-                let file = File::options().write(true).open(place.path().join(name))?;
-                let modified = file.metadata()?.modified()?;
-                file.set_modified(modified + modified.elapsed().unwrap_or_default())
-            },
-        )
+        let (name, epoch) = (self.name, self.formation.epoch);
+        let files =
+            [name.base(), name.entries(), name.epoch(epoch), name.file(BRANCH), name.file(RECORDS)];
+        files.iter().try_for_each(|file| place.touch(file))
+    }
+
+    /// Makes the journal survive a power cut. Blocks.
+    pub(super) fn sync(&self, place: &MeetingPlace) -> io::Result<()> {
+        self.file.sync_data()?;
+        File::options().write(true).open(place.path().join(self.name.file(RECORDS)))?.sync_data()
     }
 }
 
 impl MeetingPlace {
+    pub(super) fn touch(&self, name: &str) -> io::Result<()> {
+        let file = File::options().write(true).open(self.path().join(name))?;
+        let modified = file.metadata()?.modified()?;
+        file.set_modified(modified + modified.elapsed().unwrap_or_default())
+    }
+
+    /// Replaces the records of a journal in one step.
+    pub(super) fn write_records(&self, name: JournalName, records: &[&Record]) -> io::Result<()> {
+        let path = self.path().join(name.file(RECORDS));
+        let unfinished = path.with_added_extension("new");
+        create_private(&unfinished)?.write_all(&serde_json::to_vec(records)?)?;
+        fs::rename(unfinished, path)
+    }
+
+    /// Returns the records of a journal. An earlier release writes none, and a power cut can leave
+    /// the file empty.
+    pub(super) fn read_records(&self, name: JournalName) -> Vec<Record> {
+        let bytes = fs::read(self.path().join(name.file(RECORDS))).unwrap_or_default();
+        serde_json::from_slice(&bytes).unwrap_or_default()
+    }
+
+    /// Returns the incarnation of a journal, as far as the files of release 0.3.0 name it.
+    pub(super) fn formation_of(&self, name: JournalName) -> Option<FormationId> {
+        let branch = fs::read_to_string(self.path().join(name.file(BRANCH))).ok()?;
+        Branch::parse_at(&branch, self.epoch_of(name)?)
+    }
+
     /// Lists the journals, whole or not. A folder that cannot be read has none.
     pub(super) fn journals(&self) -> BTreeSet<JournalName> {
-        self.names().unwrap_or_default().iter().filter_map(|it| JournalName::of_file(it)).collect()
+        let names = self.names().unwrap_or_default();
+        names
+            .iter()
+            .filter_map(|it| JournalName::of_file(it))
+            .filter(|it| it.generation > 0)
+            .collect()
     }
 
     /// Lists those that a cluster may begin with.
@@ -183,31 +219,12 @@ impl MeetingPlace {
         self.journals().into_iter().filter(is_usable).collect()
     }
 
-    /// Tells whether a journal here is of this lineage.
-    pub(super) fn has_journal_of(&self, lineage: u64) -> bool {
-        let branch =
-            |name: JournalName| fs::read_to_string(self.path().join(name.file(BRANCH))).ok();
-        self.journals()
-            .into_iter()
-            .filter_map(branch)
-            .any(|it| it.starts_with(&format!("{lineage:016x}")))
-    }
-
-    /// Keeps the journals of one branch, since epochs and indexes of two cannot be compared: the one given, or that of the youngest.
-    pub(super) fn keep_branch(&self, journals: &mut Vec<JournalName>, branch: Option<Branch>) {
-        let of = |name: &JournalName| {
-            fs::read_to_string(self.path().join(name.file(BRANCH))).ok().filter(|it| !it.is_empty())
-        };
-        let youngest =
-            || journals.iter().min_by_key(|name| self.age(&name.entries()).ok()).and_then(of);
-        let Some(kept) = branch.map(|branch| branch.to_string()).or_else(youngest) else { return };
-        journals.retain(|name| of(name).is_none_or(|its| its == kept));
-    }
-
     /// Removes the files of some journals, on another thread: large ones take long.
     pub(super) async fn remove_journals(&self, is_meant: impl Fn(JournalName) -> bool) {
         let mut files = self.names().unwrap_or_default();
         files.retain(|file| JournalName::of_file(file).is_some_and(&is_meant));
+        // The base goes first: without it, the other files do not count.
+        files.sort_by_key(|file| JournalName::of_file(file).is_some_and(|it| it.base() != *file));
         for file in files {
             let path = self.path().join(file);
             // Another process may have removed it. One that stays is found by the next look.
@@ -216,7 +233,7 @@ impl MeetingPlace {
     }
 
     /// The last epoch that a journal has reached, if it tells.
-    pub(super) fn epoch_of(&self, name: JournalName) -> Option<u64> {
+    fn epoch_of(&self, name: JournalName) -> Option<u64> {
         let start = name.file("epoch.");
         let files = self.names().unwrap_or_default();
         files.iter().filter_map(|file| file.strip_prefix(&start)?.parse().ok()).max()

@@ -13,10 +13,11 @@ use futures_util::future::BoxFuture;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use super::Error;
+use super::copies::Copies;
 use super::journal::Journal;
 use super::place::{MeetingPlace, Members};
-use super::replay::Reader;
 use super::seat::Seat;
+use crate::consensus::newest;
 use crate::host::{Place, Share, Turn};
 use crate::keyspace::{Keyspace, Limits};
 use crate::node::status::State;
@@ -138,23 +139,17 @@ impl Meeting<'_> {
 
     /// Makes a saved state of the newest journal of killed processes, unless there is one.
     async fn save_journals(&self) -> Result<(), Error> {
-        let mut journals = self.place.young_journals(self.keep_state);
-        self.place.keep_branch(&mut journals, None);
-        if journals.is_empty() || self.place.saved(self.keep_state)?.is_some() {
+        if self.place.saved(self.keep_state)?.is_some() {
             return Ok(());
         }
-        let reader = Reader { place: self.place.clone(), locks: self.locks.clone() };
-        let limits = Limits { value_max: self.config.cluster.value_max.as_u64() };
-        let replay = move || {
-            let newest = reader.newest(&journals, 0)?;
-            let state = newest.map(|end| reader.replay(end.name, limits)).transpose();
-            state.map(|state| state.map(|state| (state.level(), state.pieces())))
-        };
-        let replayed = tokio::task::spawn_blocking(replay).await;
-        if let Some((level, pieces)) =
-            replayed.map_err(|error| self.place.failed(error.into()))??
-        {
-            let saved = self.place.save(level, pieces).await;
+        let (copies, limits) =
+            (self.copies(), Limits { value_max: self.config.cluster.value_max.as_u64() });
+        // No member is left, so each journal is final even if its process still holds its lock.
+        let copies = copies.into_final();
+        let records = copies.scan().await;
+        if let Some(copy) = newest(records.iter().filter(|it| it.is_stored())) {
+            let state = copies.load(copy, limits).await?;
+            let saved = self.place.save(state.level(), state.pieces()).await;
             let size = saved.map_err(|error| self.place.failed(error))?;
             tracing::info!(%size, "the last process did not save the state; beginning with its journal");
         }
@@ -275,9 +270,12 @@ impl Meeting<'_> {
         }
     }
 
+    fn copies(&self) -> Copies {
+        Copies::new(self.place.clone(), self.locks.clone(), self.keep_state)
+    }
+
     fn journal(&self, node: &Node) -> Option<Arc<Journal>> {
-        let new = || Journal::new(self.place.clone(), self.locks.clone(), node);
-        (!self.keep_state.is_zero()).then(new)
+        (!self.keep_state.is_zero()).then(|| Journal::new(self.copies(), node))
     }
 
     /// Shows a node that is in the cluster to those who come later, and keeps its journal, for as long as it serves.
@@ -287,21 +285,10 @@ impl Meeting<'_> {
         secret: Option<Secret>,
         journal: Option<Arc<Journal>>,
     ) -> Result<(), Error> {
-        Seat::take(self.place.clone(), self.locks.clone(), node, secret, self.keep_state)?;
-        if let Some(journal) = journal {
-            let node = node.clone();
-            tokio::spawn(async move {
-                tokio::select! {
-                    biased;
-                    () = node.ends() => {}
-                    never = journal.keep(&node) => match never {},
-                }
-            });
-        }
+        Seat::take(&self.copies(), node, secret, journal.clone())?;
         self.place.forget_saved()?;
-        if self.keep_state.is_zero() {
-            return Ok(());
-        }
+        let Some(journal) = journal else { return Ok(()) };
+        journal.spawn(node.clone());
         // The marker takes the place of the saved state. Without space for it the node still serves, as it does without a journal.
         if let Err(error) = self.place.fence(node.consensus().with_state(Keyspace::level)) {
             tracing::warn!(%error, "cannot keep quorate 0.2.0 from starting here without the state");

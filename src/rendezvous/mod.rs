@@ -11,14 +11,16 @@
 //!   secret               what proves that a process belongs to the cluster, made once
 //!   turn                 alone: who forms a cluster; together: those who join it
 //!   door                 the entry lock; alone: who becomes a member, or leaves; the last to leave has both until the state is saved
-//!   state                what the last process saved for the next one, as a backup; or the marker of `fence`
+//!   state                outside of a fleet, what the last process saved for the next one; or the marker of `fence`
 //!   state.damaged/       from feature level 3 on, keeps release 0.2.0 from starting; see `fence`
 //!   <node id>.<n>.*      the journal of a voter, for the case that all processes are killed
+//!   <node id>.0.*        how far any node has come, and who may have more
 //!   <node id>.lock       held by the process as long as it lives; see `host`
 //!   <node id>.member     the address of a node that is in the cluster; it counts while the lock is held
 //! ```
 
 mod address;
+mod copies;
 mod doctor;
 mod error;
 mod fence;
@@ -29,7 +31,6 @@ mod journal_files;
 pub(crate) mod lookup;
 mod meet;
 mod place;
-mod replay;
 mod saved;
 mod seat;
 #[cfg(test)]

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use rand::TryRng;
 
@@ -16,6 +17,7 @@ use crate::transport::Secret;
 const SECRET: &str = "secret";
 const TURN: &str = "turn";
 const ENTRY_LOCK: &str = "door";
+const WAITED: &str = "waited";
 const ENDING: &str = ".member";
 const STARTED: &str = ".address";
 const FIRST_LINE: &str = "quorate 1";
@@ -44,6 +46,15 @@ impl MeetingPlace {
     pub(super) fn open(outer: &Path, name: &str) -> Result<Self, Error> {
         let outer = Folder::open(outer)?;
         Ok(Self(Folder::open(&outer.path().join(name))?))
+    }
+
+    /// Creates the folder again, if it was removed.
+    pub(super) fn repair(&self) -> Result<(), Error> {
+        if !self.path().exists() {
+            self.path().parent().map(Folder::open).transpose()?;
+            Folder::open(self.path())?;
+        }
+        Ok(())
     }
 
     pub(super) fn path(&self) -> &Path {
@@ -115,6 +126,17 @@ impl MeetingPlace {
     /// Takes a member off the list.
     pub(super) fn withdraw(&self, node: NodeId) -> Result<(), Error> {
         Ok(self.0.remove(&file_name(node))?)
+    }
+
+    /// Returns how long earlier processes have waited for a newer copy, if they did so within `age_max`.
+    pub(super) fn waited(&self, age_max: Duration) -> Option<Duration> {
+        self.age(WAITED).ok().filter(|age| *age < age_max)?;
+        self.0.read(WAITED).ok()??.parse().ok().map(Duration::from_secs)
+    }
+
+    pub(super) fn set_waited(&self, time: Option<Duration>) -> Result<(), Error> {
+        let Some(time) = time else { return self.remove(WAITED) };
+        Ok(self.0.write(WAITED, &time.as_secs().to_string())?)
     }
 
     /// Lists all files.

@@ -7,6 +7,7 @@
 //! saved, so no other cluster starts meanwhile.
 
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -14,8 +15,9 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep};
 
 use super::Error;
+use super::copies::Copies;
+use super::journal::Journal;
 use super::place::MeetingPlace;
-use super::replay::Reader;
 use crate::host::{Place, Share, Turn};
 use crate::ids::NodeId;
 use crate::keyspace::Keyspace;
@@ -32,15 +34,13 @@ const LEAVERS_MAX: Duration = Duration::from_millis(2_500);
 /// How long a leaving member without a successor waits for the entry lock.
 const ENTRY_LOCK_WAIT_MAX: Duration = Duration::from_millis(300);
 /// How often a member looks whether its files are there.
-const LOOK_AT_FILES: Duration = Duration::from_secs(10);
+const LOOK_AT_FILES: Duration = Duration::from_secs(2);
 /// After how long it writes them again all the same: sweepers of temporary files take what is days old, all of it at once.
 const RENEW: Duration = Duration::from_secs(3600);
 
-const UNSAVED: &str = "the state is not saved: the next process starts from a journal, or empty";
-
 /// One member's place. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct Seat(std::sync::Arc<Inner>);
+pub(super) struct Seat(Arc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
@@ -50,8 +50,8 @@ struct Inner {
     address: SocketAddr,
     /// The secret of the place, if it is the cluster's.
     secret: Option<Secret>,
-    /// For how long the next process may take the state over; zero: it is not saved.
-    keep_state: Duration,
+    /// None if no state is kept.
+    journal: Option<Arc<Journal>>,
     part: Mutex<Part>,
 }
 
@@ -76,17 +76,17 @@ enum Part {
 impl Seat {
     /// Shows a node that is in the cluster to those who come later, for as long as it serves.
     pub(super) fn take(
-        place: MeetingPlace,
-        locks: Place,
+        copies: &Copies,
         node: &Node,
         secret: Option<Secret>,
-        keep_state: Duration,
+        journal: Option<Arc<Journal>>,
     ) -> Result<(), Error> {
+        let (place, locks) = (copies.place.clone(), copies.locks.clone());
         let (id, address) = (node.id(), node.address());
         place.show(id, address, secret.as_ref())?;
         let part = Mutex::new(Part::Member);
-        let inner = Inner { place, locks, node: id, address, secret, keep_state, part };
-        let seat = Self(std::sync::Arc::new(inner));
+        let inner = Inner { place, locks, node: id, address, secret, journal, part };
+        let seat = Self(Arc::new(inner));
         node.succeed_by(seat.clone());
         tokio::spawn(seat.keep_up(node.clone()));
         Ok(())
@@ -107,7 +107,7 @@ impl Seat {
                 continue;
             }
             if self.is_due(shown) {
-                match self.0.place.show(self.0.node, self.0.address, self.0.secret.as_ref()) {
+                match self.repair(&node).await {
                     Ok(()) => shown = Instant::now(),
                     Err(error) => tracing::warn!(%error, "others may not find this process"),
                 }
@@ -119,6 +119,20 @@ impl Seat {
             *part = Part::Gone;
             self.withdraw();
         }
+    }
+
+    /// Writes this member's files again.
+    async fn repair(&self, node: &Node) -> Result<(), Error> {
+        let Inner { place, address, secret, journal, .. } = &*self.0;
+        place.repair()?;
+        place.show(node.id(), *address, secret.as_ref())?;
+        if is_in_fleet(node) {
+            place.show_address(node.id(), *address)?;
+        }
+        if let Some(journal) = journal {
+            journal.refresh(node).await;
+        }
+        Ok(())
     }
 
     fn is_due(&self, shown: Instant) -> bool {
@@ -135,6 +149,7 @@ impl Seat {
     /// Finds out whether others stay. If not, waits for those who are joining, one of whom may be the next to stay.
     async fn look_who_stays(&self) -> Result<Part, Error> {
         let Inner { place, node, address, .. } = &*self.0;
+        place.repair()?;
         let began = Instant::now();
         loop {
             if let Some(entry_lock) = place.entry_lock()? {
@@ -185,56 +200,34 @@ impl Seat {
         Ok(Part::Gone)
     }
 
-    /// Tells whether another process went on without this one, and has left its writes in a journal.
-    async fn is_behind_a_journal(&self, node: &Node) -> Result<bool, Error> {
-        let Inner { place, locks, keep_state, .. } = &*self.0;
-        let mut journals = place.young_journals(*keep_state);
-        journals
-            .retain(|name| name.node != node.id() && matches!(locks.is_held(name.node), Ok(false)));
-        place.keep_branch(&mut journals, Some(node.consensus().formations().borrow().branch()));
-        let reader = Reader { place: place.clone(), locks: locks.clone() };
-        let own = node.consensus().reach();
-        let read = tokio::task::spawn_blocking(move || reader.beyond(&journals, &own)).await;
-        Ok(read.map_err(|error| place.failed(error.into()))??.is_some())
+    /// Leaves a copy of the state on this machine.
+    async fn save(&self, node: &Node) -> std::io::Result<()> {
+        let (Some(journal), place) = (&self.0.journal, &self.0.place) else { return Ok(()) };
+        if is_in_fleet(node) {
+            // Unlike a saved state, a journal names its history and who may have more.
+            journal.close(node).await?;
+            tracing::info!("saved the state for the next process");
+        } else if node.consensus().newer_copy().await.is_some() {
+            tracing::warn!(
+                "the journal of another process has more than this one; the next process begins with it"
+            );
+        } else {
+            let pieces = node.consensus().state_at_stop().await.map_err(std::io::Error::other)?;
+            let size = place.save(node.consensus().with_state(Keyspace::level), pieces).await?;
+            place.remove_journals(|_| true).await;
+            tracing::info!(%size, "saved the state for the next process");
+        }
+        Ok(())
     }
+}
 
-    async fn save(&self, node: &Node) {
-        if self.0.keep_state.is_zero() {
-            return;
-        }
-        let pieces = match node.last_state().await {
-            Ok(Some(pieces)) => pieces,
-            // Other machines go on, so what is here would soon be old.
-            Ok(None) => return self.0.place.remove_journals(|name| name.node == node.id()).await,
-            Err(error) => {
-                return tracing::error!(%error, "{UNSAVED}");
-            }
-        };
-        match self.is_behind_a_journal(node).await {
-            Ok(false) => {}
-            Ok(true) => {
-                return tracing::warn!(
-                    "the journal of another process has more than this one; the next process begins with it"
-                );
-            }
-            Err(error) => return tracing::error!(%error, "{UNSAVED}"),
-        }
-        match self.0.place.save(node.consensus().with_state(Keyspace::level), pieces).await {
-            Ok(size) => {
-                self.0.place.remove_journals(|_| true).await;
-                tracing::info!(%size, within = ?self.0.keep_state, "saved the state for the next process");
-            }
-            Err(error) => {
-                let folder = self.0.place.path().display();
-                tracing::error!(%error, %folder, "{UNSAVED}");
-            }
-        }
-    }
+fn is_in_fleet(node: &Node) -> bool {
+    node.config().cluster.bootstrap_expect != 1
 }
 
 /// Tells whether a node of a fleet has members on other machines.
 fn has_other_machines(node: &Node) -> bool {
-    node.config().cluster.bootstrap_expect != 1 && node.consensus().has_other_machines()
+    is_in_fleet(node) && node.consensus().has_other_machines()
 }
 
 #[async_trait]
@@ -274,9 +267,15 @@ impl Succession for Seat {
 
     async fn conclude(&self, node: &Node) {
         let mut part = self.0.part.lock().await;
-        if matches!(*part, Part::Last { .. }) {
-            self.save(node).await;
-            *part = Part::Gone;
+        let is_relieved = node.consensus().is_relieved();
+        if !matches!(*part, Part::Last { .. }) {
+            return node.set_unsaved(node.unsaved().filter(|_| !is_relieved));
         }
+        let folder = self.0.place.path().display();
+        let failure = self.save(node).await.err();
+        let failure = failure.map(|error| format!("the state is not saved in {folder}: {error}"));
+        failure.iter().for_each(|text| tracing::error!("{text}"));
+        node.set_unsaved(failure.filter(|_| !(is_relieved && has_other_machines(node))));
+        *part = Part::Gone;
     }
 }

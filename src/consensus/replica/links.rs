@@ -13,6 +13,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 
 use super::acks::Acks;
+use super::history::{History, Origin};
 use super::log;
 use super::peers::Peers;
 use super::raft::Types;
@@ -35,6 +36,8 @@ pub(crate) struct Links {
     pub(crate) acks: Acks,
     pub(crate) peers: Peers,
     formation: watch::Sender<FormationId>,
+    /// What is known about the ancestry of that incarnation.
+    history: watch::Sender<History>,
     /// Keeps the incarnation beyond this process.
     log: log::LogStore,
     /// Where nodes are reached now, as their own words have it. It beats what the membership says, which stays as it was when
@@ -56,6 +59,9 @@ impl Links {
         log: log::LogStore,
     ) -> Self {
         let formation = if log.is_used() { log.formation() } else { FormationId::NONE };
+        let is_provisional = log.provisional() == Some(formation.lineage);
+        let origin = if is_provisional { Origin::Provisional } else { Origin::Unknown };
+        let history = watch::Sender::new(History::new(formation, origin));
         let (formation, addresses) = (watch::Sender::new(formation), Mutex::default());
         let (committed, commits_wanted) = (AtomicU64::new(0), watch::Sender::default());
         let (acks, peers) = (Acks::new(log.clone()), Peers::default());
@@ -66,6 +72,7 @@ impl Links {
             acks,
             peers,
             formation,
+            history,
             log,
             addresses,
             committed,
@@ -82,12 +89,27 @@ impl Links {
         *self.formation.borrow()
     }
 
-    pub(crate) fn formations(&self) -> watch::Receiver<FormationId> {
-        self.formation.subscribe()
+    pub(crate) fn history(&self) -> History {
+        self.history.borrow().clone()
+    }
+
+    pub(crate) fn histories(&self) -> watch::Receiver<History> {
+        self.history.subscribe()
+    }
+
+    /// Takes over the ancestry of `known`, if that is on this node's branch.
+    pub(crate) fn set_history(&self, known: &History) {
+        self.history.send_modify(|own| {
+            if own.formation.branch() == known.formation.branch() {
+                *own = known.moved_to(own.formation);
+                self.log.set_provisional(own.is_provisional().then_some(own.formation.lineage));
+            }
+        });
     }
 
     pub(crate) fn set_formation(&self, formation: FormationId) {
         self.log.set_formation(formation);
+        self.history.send_modify(|history| *history = history.moved_to(formation));
         self.formation.send_replace(formation);
         self.committed.store(0, Ordering::SeqCst);
         self.acks.forget();

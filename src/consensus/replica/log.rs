@@ -42,6 +42,8 @@ const FORMATION: u8 = 4;
 const GENERATION: u8 = 5;
 /// With the number of the start that wrote them. Release 0.2.0 keeps this value unread, and starts with its own settings.
 const SETTINGS: u8 = 6;
+/// The lineage, while it is provisional. Earlier releases keep this value unread.
+const PROVISIONAL: u8 = 7;
 
 #[derive(Debug, Default)]
 struct Memory {
@@ -50,6 +52,7 @@ struct Memory {
     vote: Option<Vote>,
     committed: Option<LogId>,
     formation: FormationId,
+    provisional: Option<u64>,
     /// The index of the last change of the members that this process has appended.
     members_changed: u64,
     /// The number of the last start.
@@ -115,6 +118,7 @@ impl LogStore {
         if let Some(bytes) = slot(FORMATION) {
             memory.formation = codec::decode(bytes).map_err(|_| wrong())?;
         }
+        memory.provisional = slot(PROVISIONAL).and_then(|bytes| codec::decode(bytes).ok()?);
         if let Some(bytes) = slot(GENERATION) {
             memory.generation = Some(codec::decode(bytes).map_err(|_| wrong())?);
         }
@@ -188,11 +192,30 @@ impl LogStore {
         self.0.memory.lock().purged
     }
 
-    /// Forgets everything. Only a log that is in memory alone is ever told to.
-    pub(crate) fn clear(&self) {
+    /// Forgets everything but the node's identity. The files of a data folder are set aside.
+    pub(crate) async fn clear(&self) -> Result<(), Error> {
         self.move_footing();
-        *self.0.memory.lock() = Memory::default();
+        self.write_through(Vec::new()).await?;
+        let generation = self.0.memory.lock().generation;
+        *self.0.memory.lock() = Memory { generation, ..Memory::default() };
         self.0.stand.tell(|| Seen::Cleared);
+        let Some(disk) = &self.0.disk else { return Ok(()) };
+        let (done, durable) = oneshot::channel();
+        let done = Box::new(move |written| _ = done.send(written));
+        disk.submit_with(Some(&[NODE, GENERATION]), Vec::new(), done).await;
+        durable.await.map_err(|_| Error::Ended)?
+    }
+
+    pub(super) fn provisional(&self) -> Option<u64> {
+        self.0.memory.lock().provisional
+    }
+
+    /// Notes which lineage is provisional. That is durable with the next entry or vote.
+    pub(super) fn set_provisional(&self, lineage: Option<u64>) {
+        let mut memory = self.0.memory.lock();
+        if std::mem::replace(&mut memory.provisional, lineage) != lineage {
+            memory.unwritten.insert(PROVISIONAL, codec::encode(&lineage));
+        }
     }
 
     /// Tells whether it outlives the process.

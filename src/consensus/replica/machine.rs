@@ -21,7 +21,7 @@ use super::raft::{LogEntry, LogId, SnapshotMeta, StoredMembership, Types};
 use super::snapshots::{Received, Saving, SnapshotData, Snapshots};
 use super::state::State;
 use super::witness::{self, Applied, Deed, Seen};
-use crate::command::Entry;
+use crate::command::{Action, Entry};
 use crate::keyspace::{Keyspace, Restore, Snapshot};
 
 /// The state machine.
@@ -132,7 +132,12 @@ fn finish_one(
     deed: Option<Deed>,
 ) {
     let id = entry.log_id();
-    state.advance(id, membership);
+    // A learner is a holder only while it has a session.
+    let changes_sessions = matches!(&entry.payload, EntryPayload::Normal(it)
+        if matches!(it.0.action, Action::Open { .. } | Action::Expire { .. }));
+    if state.advance(id, membership) || changes_sessions {
+        state.record(|recorder| state.record_position(recorder));
+    }
     state.stand.tell(|| Seen::Applied(Box::new(Applied { logged: witness::logged(entry), deed })));
     state.show(id);
 }
@@ -200,7 +205,10 @@ impl RaftStateMachine<Types> for Machine {
             self.keep(meta, snapshot).await?;
             keyspace
         };
-        self.gate.pass(|| self.state.install(meta, keyspace))?;
+        self.gate.pass(|| {
+            self.state.install(meta, keyspace);
+            self.state.record(|recorder| self.state.record_position(recorder));
+        })?;
         self.was_taken.store(true, Ordering::SeqCst);
         Ok(())
     }

@@ -47,6 +47,8 @@ struct OnDisk {
 #[derive(Debug)]
 struct Numbered {
     next: u64,
+    /// Snapshots that were begun under a lower number belong to a cluster that this node has left.
+    first: u64,
     newest: Option<(SnapshotMeta, SnapshotFile)>,
 }
 
@@ -67,6 +69,7 @@ pub(crate) struct Saving {
     meta: SnapshotMeta,
     /// Whether it begins another incarnation, which takes the place of whatever was before.
     begins: bool,
+    number: u64,
     writer: SnapshotWriter,
 }
 
@@ -91,7 +94,7 @@ impl Snapshots {
             formation = its;
             Ok((meta, stored))
         });
-        let inner = Mutex::new(Numbered { next, newest: newest.transpose()? });
+        let inner = Mutex::new(Numbered { next, first: 0, newest: newest.transpose()? });
         let on_disk = Some(Arc::new(OnDisk { disk, failure: OnceLock::new(), inner }));
         Ok((Self { on_disk, log }, formation))
     }
@@ -124,6 +127,14 @@ impl Snapshots {
         self.on_disk.as_ref()?.inner.lock().newest.clone()
     }
 
+    /// Forgets the stored snapshot, and those that are being written.
+    pub(crate) fn forget(&self) {
+        if let Some(on_disk) = &self.on_disk {
+            let mut inner = on_disk.inner.lock();
+            (inner.first, inner.newest) = (inner.next, None);
+        }
+    }
+
     /// Begins to store a snapshot; nothing where there is no disk.
     pub(crate) fn begin(&self, meta: &SnapshotMeta) -> Result<Option<Saving>, Error> {
         self.begin_in(meta, self.formation())
@@ -141,7 +152,7 @@ impl Snapshots {
         let (disk, number) = (Arc::clone(&to.disk), to.take_number());
         let writer = SnapshotWriter::create(disk, number, codec::encode(&head))?;
         let begins = formation != self.formation();
-        Ok(Some(Saving { to: Arc::clone(to), meta: meta.clone(), begins, writer }))
+        Ok(Some(Saving { to: Arc::clone(to), meta: meta.clone(), begins, number, writer }))
     }
 
     /// Stores a snapshot of this node's state in `formation`, if there is a disk, away from all who are in a hurry.
@@ -193,7 +204,8 @@ impl Saving {
         let number = self.to.take_number();
         let mut inner = self.to.inner.lock();
         let reached = inner.newest.as_ref().and_then(|(meta, _)| meta.last_log_id);
-        if inner.newest.is_some() && reached > self.meta.last_log_id && !self.begins {
+        let is_behind = inner.newest.is_some() && reached > self.meta.last_log_id && !self.begins;
+        if is_behind || self.number < inner.first {
             return Ok(());
         }
         // Under the lock, so that no other snapshot gets between its name and its number.

@@ -16,6 +16,7 @@ use super::background_drop::BackgroundDrop;
 use super::cluster_time::ClusterTime;
 use super::long::Long;
 use super::raft::{LogId, SnapshotMeta, StoredMembership};
+use super::record;
 use super::recorder::Recorder;
 use super::settings::Followed;
 use super::witness::{self, Deed, Look, Stand};
@@ -230,7 +231,7 @@ impl State {
         self.tell(id, done)
     }
 
-    fn record(&self, tell: impl FnOnce(&dyn Recorder)) {
+    pub(crate) fn record(&self, tell: impl FnOnce(&dyn Recorder)) {
         if let Some(recorder) = self.recorder.get() {
             tell(&**recorder);
         }
@@ -364,16 +365,33 @@ impl State {
         self.time.stamp(|| self.with(Keyspace::now))
     }
 
-    /// Notes that everything up to `id` is applied.
-    pub(crate) fn advance(&self, id: LogId, membership: Option<StoredMembership>) {
+    /// Notes that everything up to `id` is applied. Returns whether the leader or the members have
+    /// changed.
+    pub(crate) fn advance(&self, id: LogId, membership: Option<StoredMembership>) -> bool {
         let mut position = self.position.lock();
-        position.applied = Some(id);
+        let is_new_term =
+            position.applied.replace(id).is_none_or(|it| it.leader_id != id.leader_id);
+        let has_moved = is_new_term || membership.is_some();
         if let Some(membership) = membership {
             position.membership = membership;
-            self.record(|recorder| recorder.voters_changed());
         }
         drop(position);
         self.applied.send_replace(id.index());
+        has_moved
+    }
+
+    /// Passes the applied position to `recorder`.
+    pub(crate) fn record_position(&self, recorder: &dyn Recorder) {
+        let sessions = self.sessions.borrow().clone();
+        // Held to the end, so that an older position cannot overtake a newer one.
+        let position = self.position.lock();
+        if let Some(last) = position.applied {
+            recorder.moved(record::Position::new(
+                last,
+                position.membership.membership(),
+                &sessions,
+            ));
+        }
     }
 
     /// Lets the witness look at the state behind the entry that was applied last.

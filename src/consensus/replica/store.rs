@@ -10,7 +10,7 @@ use super::log::{self, LogStore};
 use super::snapshots::Snapshots;
 use crate::codec;
 use crate::ids::{FormationId, NodeId};
-use crate::storage::{Disk, Error, Layout, LogWriter, SnapshotFile};
+use crate::storage::{Disk, Error, Layout, LogWriter, SnapshotFile, aside};
 
 /// What a node keeps beyond a task, or beyond the process.
 #[derive(Debug)]
@@ -36,6 +36,7 @@ impl Store {
     pub fn open(disk: Arc<dyn Disk>, fresh: NodeId) -> Result<Self, Error> {
         let place = disk.place("");
         let strange = |what| Error::Damaged { place: place.clone(), offset: 0, what };
+        aside::finish(&*disk)?;
         let stored = SnapshotFile::newest(&*disk)?;
         let values = BTreeMap::from([(log::NODE, codec::encode(&fresh))]);
         let (writer, recovered) =

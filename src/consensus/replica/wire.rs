@@ -80,12 +80,16 @@ pub(crate) enum Call {
     /// I have left this incarnation once, and have forgotten my votes. From which index on am I no
     /// member of it?
     Return { node: NodeId },
-    /// All survivors have promised: continue as `next`, if a journal on your machine ends behind this epoch and index.
+    /// Continue with a journal of your machine. Only release 0.3.0 sends it.
     Succeed { next: FormationId, beyond: (u64, u64) },
     /// Whether I, who lead under this vote, have lost my quorum.
     Quorum { vote: Vote, is_lost: bool },
     /// Answer when you have applied this entry. From level 3 on.
     Applied { index: u64 },
+    /// Promise to let this node continue `from` as `next`, and answer as to a probe.
+    Resume { founder: (NodeId, Placement), from: FormationId, next: FormationId },
+    /// You have the newest copy: carry out the operator's `recover`.
+    Recover,
 }
 
 /// Whether all members support a higher feature level.
@@ -154,6 +158,12 @@ pub(crate) enum Answer {
     },
     /// No journal here has more.
     NothingMore,
+    Recovered {
+        before: FormationId,
+        formation: FormationId,
+        last: u64,
+        voters: usize,
+    },
 }
 
 /// A batch on its way to the leader.

@@ -12,6 +12,8 @@ use futures_util::future::join_all;
 use super::rebase::Basis;
 use super::shared::Survival;
 use crate::consensus::error::Error;
+use crate::consensus::replica::history::{History, Origin};
+use crate::consensus::replica::record::{Kind, Position, Record};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::ids::{FormationId, NodeId, Placement};
 use crate::keyspace::Keyspace;
@@ -38,16 +40,18 @@ pub(crate) async fn form_alone(shared: &Survival) -> Result<(), Error> {
     }
     let formation = shared.new_formation();
     let members = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
-    initialize(shared, formation, members).await
+    initialize(shared, formation, Origin::Established, members).await
 }
 
 async fn initialize(
     shared: &Survival,
     formation: FormationId,
+    origin: Origin,
     members: BTreeMap<NodeId, Placement>,
 ) -> Result<(), Error> {
     let own = *shared.replica.state.followed.borrow();
     shared.replica.enter(formation, own);
+    shared.learn_history(&History::new(formation, origin));
     shared.requests.features.found();
     let count = members.len();
     if shared.replica.log.vote().is_some_and(|vote| vote.leader_id.term > 0) {
@@ -60,50 +64,53 @@ async fn initialize(
     Ok(())
 }
 
-/// Forms a cluster of this node alone that begins with a state, which stands at an index.
-pub(crate) async fn begin_with(
+/// Forms a cluster of this node alone from a backup. It replaces every lineage that began until now,
+/// or until `latest`, which another machine's clock may have given.
+pub(crate) async fn restore(
     shared: &Survival,
-    formation: FormationId,
     (index, keyspace): (u64, Keyspace),
+    latest: u64,
 ) -> Result<(), Error> {
+    let replica = &shared.replica;
+    if replica.is_formed() {
+        let what =
+            "a backup is restored into a new cluster only, and this node's data folder holds one";
+        return Err(Error::Fatal(what.to_owned()));
+    }
     // No log has opened a session before index 2: this is the file of a Redis.
     if index <= 1 {
         shared.requests.features.found();
     }
-    shared.rebase(Basis::given(shared.replica.node, index, keyspace), formation).await?;
-    shared.replica.tell_terms();
+    let now = replica.clock.now().as_millis().max(latest.saturating_add(1_000));
+    let formation = FormationId::restored(now, replica.draw());
+    let (history, position) =
+        (History::new(formation, Origin::Established), Position { index, ..Position::default() });
+    let copy = Record::new(replica.node, Kind::Memory, history, position);
+    if !shared
+        .rebase(replica.links.formation(), Basis::Given(Box::new((copy, keyspace))), formation)
+        .await?
+    {
+        return Err(Error::Fatal("a cluster began while the backup was restored".to_owned()));
+    }
     tracing::info!(%formation, index, "formed a cluster with the state of a backup");
     Ok(())
 }
 
-/// Founds a cluster in which this node votes alone at first, if all `others` promise. It begins
-/// with the state of an incarnation that this node has left, or else with what `stored` gives.
+/// Bootstraps an empty cluster in which this node votes alone at first, if all `others` promise.
 pub(crate) async fn found(
     shared: &Survival,
     others: &[Candidate],
-    stored: impl Future<Output = Result<Option<(u64, Keyspace)>, Error>>,
+    origin: Origin,
 ) -> Result<(), Error> {
     let is_free = shared.first_promise.holder().is_none_or(|holder| holder == shared.replica.node);
-    if !is_free || shared.replica.is_formed() {
+    if !is_free || shared.replica.is_formed() || shared.replica.state.awaited_snapshot().is_some() {
         return Ok(());
     }
     let own = BTreeMap::from([(shared.replica.node, shared.replica.placement.clone())]);
     let Some(formation) = gather_promises(shared, others, &own).await else { return Ok(()) };
-    // A pause or a slow load can outlast this node's own promise.
+    // A pause can outlast this node's own promise.
     let Some(_staying) = shared.replica.stay_in(formation).await else { return Ok(()) };
-    let state = if shared.replica.state.awaited_snapshot().is_some() {
-        let mut keyspace = shared.replica.state.with(Keyspace::fork);
-        // The next sessions get higher numbers than these.
-        let index = keyspace.sessions().keys().last().map_or(2, |last| last.0.max(2));
-        keyspace.end_all_sessions();
-        Some((index, keyspace))
-    } else {
-        stored.await?
-    };
-    match state {
-        Some(state) => begin_with(shared, formation, state).await,
-        None => initialize(shared, formation, own).await,
-    }
+    initialize(shared, formation, origin, own).await
 }
 
 /// Another node that is alive, as gossip tells.
@@ -121,18 +128,21 @@ pub struct Candidate {
 
 /// One step towards being in a cluster, to be taken every few hundred milliseconds until it is a member.
 pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option<Expect>) {
-    meet(shared, others);
+    meet(shared, others).await;
     if shared.replica.is_member() {
         return;
     }
     // Nodes of an older epoch may not have noticed yet that the cluster went on.
     let own = shared.replica.links.formation();
-    let formed = others.iter().filter_map(|other| other.formation);
-    let formed = formed.filter(|formation| is_open(shared, *formation));
+    let formed: BTreeMap<_, _> = others.iter().filter_map(|it| Some((it.formation?, it))).collect();
+    let is_allowed = |(it, member): &(FormationId, &Candidate)| {
+        *it == own || is_open(shared, *it) && shared.may_join(member, *it)
+    };
+    let formed = formed.into_iter().filter(is_allowed).map(|(formation, _)| formation);
     let formed = formed.max_by_key(|formation| (*formation == own, formation.rank()));
     if let Some(formation) = formed {
         join(shared, others, formation).await;
-        meet(shared, others);
+        meet(shared, others).await;
         return;
     }
     let Some(expect) = expect.filter(|_| own.epoch <= 1) else {
@@ -155,7 +165,7 @@ pub(crate) async fn step(shared: &Survival, others: &[Candidate], expect: Option
         let Some(formation) = gather_promises(shared, others, &members).await else { return };
         let Some(_staying) = shared.replica.stay_in(formation).await else { return };
         let voters = members.into_iter().take(expect.voters.max(1)).collect();
-        if let Err(error) = initialize(shared, formation, voters).await {
+        if let Err(error) = initialize(shared, formation, Origin::Established, voters).await {
             tracing::error!(%error, "could not form a cluster");
         }
     }
@@ -250,23 +260,35 @@ async fn join(shared: &Survival, others: &[Candidate], formation: FormationId) {
     let members = others.iter().filter(|other| other.formation == Some(formation));
     let members = members.take(ASKED_MAX).map(|other| (other.node, &other.placement));
     let before = shared.replica.links.formation();
-    let report = match members.clone().next().filter(|_| formation.has_branched()) {
-        Some(member) => shared.probe(member, &[]).await,
-        None => None,
-    };
     // Its settings decide what the first entries of its log do.
     if let Some(settings) = shared.requests.ask_settings(members).await
         && let Some(_empty) = shared.replica.lock_if_empty()
         && shared.replica.links.formation() == before
     {
-        shared.splits.set_fork(report.and_then(|report| report.fork));
         shared.replica.enter(formation, settings);
     }
 }
 
-/// Lets `follow` know who else is in this node's incarnation.
-fn meet(shared: &Survival, others: &[Candidate]) {
-    let own = shared.replica.links.formation();
-    let same = others.iter().filter(|other| own.is_some() && other.formation == Some(own));
-    shared.observers.upstream.meet(same.map(|other| (other.node, other.placement.clone())));
+/// Lets `follow` know who else is in this node's incarnation, and learns its ancestry from one of them.
+async fn meet(shared: &Survival, others: &[Candidate]) {
+    let (own, peers) = (shared.replica.links.formation(), &shared.replica.links.peers);
+    let same = || others.iter().filter(|other| own.is_some() && other.formation == Some(own));
+    // Release 0.2.0 has no traits, and answers no probe.
+    let probed = same().filter(|it| peers.traits(it.node).is_some());
+    if !shared.splits.knows_history_of(own)
+        && let Some(member) = probed.max_by_key(|_| shared.replica.draw())
+        && let Some(report) = shared.probe((member.node, &member.placement), &[]).await
+    {
+        // A member that has just joined may not know it yet.
+        let of_leader = match report
+            .leader
+            .as_ref()
+            .filter(|(id, _)| *id != member.node && peers.traits(*id).is_some())
+        {
+            Some((leader, placement)) => shared.probe((*leader, placement), &[]).await,
+            None => None,
+        };
+        shared.learn_history(&of_leader.filter(|it| !it.is_legacy()).unwrap_or(report).history());
+    }
+    shared.observers.upstream.meet(same().map(|other| (other.node, other.placement.clone())));
 }

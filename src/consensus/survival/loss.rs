@@ -126,6 +126,11 @@ impl MajorityLoss {
         self.0.lock().silence.look(is_led, noticed)
     }
 
+    /// Returns the last result of [`Self::silence`].
+    pub(crate) fn silence_so_far(&self) -> Duration {
+        self.0.lock().silence.lasted
+    }
+
     /// Begins anew in another incarnation.
     pub(crate) fn done(&self, origin: Option<String>) {
         *self.0.lock() = Inner { origin, ..Inner::default() };

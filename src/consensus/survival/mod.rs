@@ -5,17 +5,20 @@
 //! most one successor that acknowledges writes.
 
 pub(super) mod arbiter;
+pub(super) mod census;
 pub(super) mod deaths;
+pub(super) mod decision;
 pub(super) mod first_promise;
 pub(super) mod formation;
-pub(super) mod inherit;
 pub(super) mod loss;
 pub(super) mod moved;
 pub(super) mod probe;
 pub(super) mod proof;
 pub(super) mod rebase;
+pub(super) mod recover;
 pub(super) mod recovery;
 pub(super) mod reform;
+pub(super) mod resume;
 pub(super) mod retiming;
 pub(super) mod shared;
 pub(super) mod silence;

@@ -1,27 +1,30 @@
-//! The probe: asks any node of the fleet, in any incarnation, about its cluster and the deaths that
-//! it can prove.
+//! The probe: asks any node of the fleet about its cluster, the copies on its machine, and the deaths
+//! that it can prove.
 //!
-//! Has both sides of the call. `proof` and `split` judge the answers. Invariant: a node is reported
-//! dead only if its memory is gone.
+//! Has both sides of the call. `decision` judges the answers. Invariant: a node is reported dead only
+//! if its memory is gone.
 
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::decision::Peer;
+use super::resume::promise_record;
 use super::shared::Survival;
-use super::split::Fork;
+use crate::consensus::replica::history::{Fork, History, Origin};
+use crate::consensus::replica::record::{Kind, Position, Record, newest};
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
 use crate::ids::{FormationId, NodeId, Placement};
 
 /// How long a node may take to answer, dialling included.
-const ANSWER_MAX: Duration = Duration::from_millis(1_500);
+pub(super) const ANSWER_MAX: Duration = Duration::from_millis(1_500);
 /// How many nodes one probe asks about.
 pub(crate) const ABOUT_MAX: usize = 256;
 
 /// What a node answers. It travels as JSON, so that later releases can add to it.
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Report {
     /// The incarnation of which it has a state.
@@ -29,7 +32,7 @@ pub(crate) struct Report {
     /// The incarnation that it has promised or joined, while it has no state of it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) entering: Option<FormationId>,
-    /// The last incarnations that it has left.
+    /// The last incarnations that it has left, for release 0.3.0.
     pub(crate) left: Vec<FormationId>,
     /// Its leader, if a quorum follows that one.
     pub(crate) leader: Option<(NodeId, Placement)>,
@@ -38,58 +41,163 @@ pub(crate) struct Report {
     pub(crate) may_vote: bool,
     /// Whether its cluster never yields.
     pub(crate) is_pinned: bool,
+    /// The last fork of its history, for release 0.3.0.
     pub(crate) fork: Option<Fork>,
     /// Those of the nodes that it was asked about which are proven dead.
     pub(crate) dead: Vec<NodeId>,
     pub(crate) keeps_journals: bool,
-    /// The epoch and the index at which the newest journal of a dead process of its machine ends.
+    /// The epoch and the last index of the newest journal of a dead process, for release 0.3.0.
     pub(crate) journal: Option<(u64, u64)>,
     /// Whether it could dial the address that it was given.
     pub(crate) has_called_back: bool,
+    /// Release 0.3.0 sends neither this field nor the following ones.
+    pub(crate) history: Option<History>,
+    /// Its own copy and promises, and the records on its machine.
+    #[serde(default)]
+    pub(crate) records: Vec<Record>,
+    #[serde(default)]
+    pub(crate) may_bootstrap: bool,
+}
+
+impl Report {
+    pub(crate) const fn is_legacy(&self) -> bool {
+        self.history.is_none()
+    }
+
+    pub(crate) fn history(&self) -> History {
+        self.history.clone().unwrap_or_else(|| History {
+            forks: self.fork.into_iter().collect(),
+            ..History::new(self.formation.unwrap_or_default(), Origin::Unknown)
+        })
+    }
 }
 
 impl Survival {
-    /// Answers a probe.
-    pub(crate) async fn report(
+    pub(crate) async fn answer_probe(
         &self,
         about: &[(NodeId, Placement)],
         call_back: Option<SocketAddr>,
     ) -> Answer {
-        let about = about.iter().take(ABOUT_MAX).filter(|(node, _)| *node != self.replica.node);
-        let dead = about.filter(|(node, placement)| self.proves_dead(*node, placement));
-        let dead: Vec<_> = dead.map(|(node, _)| *node).collect();
-        // Before the journals, which are looked for in it.
-        let formation = self.replica.is_member().then(|| self.replica.links.formation());
-        let entering =
-            Some(self.replica.links.formation()).filter(|it| it.is_some() && formation.is_none());
-        let left = self.splits.last_left();
-        let journal = if dead.is_empty() { None } else { self.left_behind().await };
-        let has_called_back = match call_back {
-            Some(address) => {
-                self.replica.links.transport.reach(address).await.is_ok_and(|it| it.is_some())
-            }
-            None => false,
-        };
-        let report = Report {
-            formation,
-            entering,
-            left,
-            keeps_journals: self.replica.state.recorder.get().is_some(),
-            leader: self.observers.leader().filter(|_| {
-                self.observers.is_led() && formation == Some(self.replica.links.formation())
-            }),
-            is_current: self.is_current(),
-            may_vote: self.replica.own.conduct.may_vote,
-            is_pinned: self.is_pinned(),
-            fork: self.splits.fork(),
-            dead,
-            journal,
-            has_called_back,
-        };
+        let mut report = self.own_peer(about).await.report;
+        if let Some(address) = call_back {
+            let reached = self.replica.links.transport.reach(address).await;
+            report.has_called_back = reached.is_ok_and(|it| it.is_some());
+        }
         match serde_json::to_string(&report) {
             Ok(json) => Answer::Probed { json },
             Err(error) => Answer::Refused { reason: error.to_string() },
         }
+    }
+
+    /// Returns this node's own answer to a probe.
+    pub(super) async fn own_peer(&self, about: &[(NodeId, Placement)]) -> Peer {
+        let (replica, recorder) = (&self.replica, self.replica.state.recorder.get());
+        // Deaths come first: a journal that is read afterwards is final.
+        let about = about.iter().take(ABOUT_MAX).filter(|(node, _)| *node != replica.node);
+        let dead = about.filter(|(node, placement)| self.proves_dead(*node, placement));
+        let dead = dead.map(|(node, _)| *node).collect();
+        let mut records = match recorder {
+            Some(recorder) if self.has_leader() => recorder.records(),
+            Some(recorder) => recorder.scan().await,
+            None => Vec::new(),
+        };
+        // No report may mix two incarnations.
+        let _turn = replica.engines.turn.lock().await;
+        let (history, is_member) = (replica.links.history(), replica.is_member());
+        let (own, journal) = (history.formation, self.newer_among(&records));
+        records.extend(self.own_record().or_else(|| self.left_record()));
+        records.extend(self.promises.all().into_iter().chain(self.claim_record()));
+        let report = Report {
+            formation: is_member.then_some(own),
+            entering: (!is_member && own.is_some()).then_some(own),
+            left: self.splits.last_left(),
+            leader: self.observers.leader().filter(|_| self.has_leader()),
+            is_current: self.is_current(),
+            may_vote: replica.own.conduct.may_vote,
+            is_pinned: self.is_pinned(),
+            fork: history.forks.last().copied(),
+            dead,
+            keeps_journals: recorder.is_some(),
+            journal: journal.map(|it| (it.formation().epoch, it.position.index)),
+            has_called_back: false,
+            history: Some(history),
+            records,
+            may_bootstrap: self.census.surroundings.lock().may_bootstrap,
+        };
+        Peer { node: replica.node, placement: replica.placement.clone(), report }
+    }
+
+    /// Describes this member's log.
+    pub(crate) fn own_record(&self) -> Option<Record> {
+        let replica = &self.replica;
+        let (applied, committed) = replica.state.position();
+        let last = replica.log.last_id().max(applied).filter(|_| replica.is_member())?;
+        let (sessions, latest) = (replica.state.sessions().borrow().clone(), replica.membership());
+        // The engine's metrics can lag behind the state.
+        let latest = if latest.log_id() > committed.log_id() { &*latest } else { &committed };
+        let position = Position::new(last, latest.membership(), &sessions);
+        Some(Record::new(replica.node, Kind::Log, replica.links.history(), position))
+    }
+
+    /// Describes the state that this node still has, if the cluster that it went to is gone.
+    fn left_record(&self) -> Option<Record> {
+        let target = Some(self.replica.links.formation());
+        let is_adrift = self.living.lock().iter().all(|other| other.formation != target);
+        self.replica.state.awaited_snapshot().filter(|_| is_adrift)?;
+        self.census.left.lock().clone()
+    }
+
+    /// Describes a takeover on this machine as a promise to the process that made it.
+    fn claim_record(&self) -> Option<Record> {
+        let claim = self.replica.links.host.claim_over(self.replica.links.formation()).ok()??;
+        let founder = (claim.by, self.observers.placement_of(claim.by)?);
+        Some(promise_record(self.replica.node, founder, claim.next))
+    }
+
+    /// Returns the newest stored copy of this member's branch, if it is ahead of the member's log.
+    pub(crate) async fn newer_copy(&self) -> Option<Record> {
+        self.newer_among(&self.replica.state.recorder.get()?.scan().await)
+    }
+
+    fn newer_among(&self, records: &[Record]) -> Option<Record> {
+        let (own, applied) = (self.own_record()?, self.replica.state.applied_index());
+        let is_newer = |copy: &&Record| {
+            let (its, at) = (copy.formation(), &copy.position);
+            let is_related = its.branch() == own.formation().branch();
+            // Without terms, only applied entries are known to equal those of the copy.
+            let is_alike = !its.is_some() || is_related && its.epoch == own.formation().epoch;
+            if is_alike && at.leader.is_none() {
+                at.index > applied
+            } else {
+                is_related && copy.compare(&own).is_gt()
+            }
+        };
+        newest(records.iter().filter(|it| it.is_stored()).filter(is_newer)).cloned()
+    }
+
+    /// Adds the records that a node of release 0.3.0 does not send. With `next`, also takes its
+    /// promise to follow that incarnation.
+    pub(super) async fn complete(&self, mut peer: Peer, next: Option<FormationId>) -> Option<Peer> {
+        let (node, links, report) = (peer.node, &self.replica.links, &mut peer.report);
+        if !report.is_legacy() || report.leader.is_some() {
+            return Some(peer);
+        }
+        report.may_bootstrap = report.may_vote;
+        let Some(formation) = report.formation else {
+            let index = self.census.surroundings.lock().stored.get(&node).copied();
+            report.records =
+                Vec::from_iter(index.map(|it| Record::legacy(node, 0, FormationId::NONE, it)));
+            return Some(peer);
+        };
+        let call = next.map_or(Call::Survey, |next| Call::Yield { to: self.replica.node, next });
+        let link = links.peer(node, &peer.placement);
+        let answer = links.call_in(formation, &link, &call, ANSWER_MAX).await.ok()?;
+        let Answer::Surveyed { last, is_led: false, .. } = answer else { return None };
+        let log = last.map(|it| Record::new(node, Kind::Log, report.history(), Position::at(it)));
+        let journal =
+            |(epoch, index)| Record::legacy(node, 0, FormationId { epoch, ..formation }, index);
+        report.records = log.into_iter().chain(report.journal.map(journal)).collect();
+        Some(peer)
     }
 
     /// Tells whether this node has seen the end of another, or has a proof of it.
@@ -98,11 +206,6 @@ impl Survival {
         host.evidence(node) == Evidence::Dead { is_durable: false }
             || self.proofs.is_dead(node)
             || is_one_machine(&self.replica.placement, placement) && host.was_of_other_boot(node)
-    }
-
-    /// Where the newest journal of a dead process of this machine ends.
-    pub(crate) async fn left_behind(&self) -> Option<(u64, u64)> {
-        self.replica.state.recorder.get()?.left_behind().await
     }
 
     /// Asks one node; none if it does not answer, or is of release 0.2.0.

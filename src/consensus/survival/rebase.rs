@@ -13,13 +13,14 @@ use openraft::storage::{RaftLogReader, RaftLogStorage, RaftLogStorageExt as _};
 
 use super::arbiter::has_all_of_two;
 use super::shared::Survival;
-use super::split::Fork;
 use crate::consensus::error::Error;
 use crate::consensus::replica::engine::Phase;
+use crate::consensus::replica::history::History;
 use crate::consensus::replica::machine;
 use crate::consensus::replica::raft::{
-    LogEntry, LogId, Membership, SnapshotMeta, StoredMembership, Vote,
+    LogEntry, LogId, Membership, SnapshotMeta, StoredMembership, Vote, foreign_id,
 };
+use crate::consensus::replica::record::{Kind, Position, Record};
 use crate::consensus::replica::settings::Followed;
 use crate::consensus::replica::witness::Seen;
 use crate::ids::{FormationId, NodeId, Placement};
@@ -32,22 +33,31 @@ const STEP: u64 = 1024;
 pub(crate) enum Basis {
     /// From its own state and log.
     Own,
-    /// From a state that came from outside, which stands behind the entry `last`.
-    Given { last: LogId, keyspace: Box<Keyspace> },
+    /// From another copy.
+    Given(Box<(Record, Keyspace)>),
 }
 
 impl Survival {
-    /// Goes on as a cluster of this node alone, in another incarnation.
-    pub(crate) async fn rebase(&self, basis: Basis, formation: FormationId) -> Result<(), Error> {
+    /// Continues as the only voter of `formation`. Returns `false` if this node has left `before`.
+    pub(crate) async fn rebase(
+        &self,
+        before: FormationId,
+        basis: Basis,
+        formation: FormationId,
+    ) -> Result<bool, Error> {
+        let mut is_done = false;
         let change = async || {
             let term = self.stop_engine().await;
-            self.note_fork(formation);
-            self.splits.note_left(self.replica.links.formation());
+            self.splits.note_left(before);
+            is_done = true;
             self.begin_anew(term, basis, formation).await
         };
-        self.replace(|_| true, change).await?;
-        self.elect_alone().await;
-        Ok(())
+        self.replace(|now| now == before, change).await?;
+        if is_done {
+            self.replica.tell_terms();
+            self.elect_alone().await;
+        }
+        Ok(is_done)
     }
 
     /// Goes on so without the other one of two voters, which lives and does not answer. Tells
@@ -157,19 +167,31 @@ impl Survival {
         basis: Basis,
         formation: FormationId,
     ) -> Result<(), Error> {
-        let last = match basis {
+        let (replica, state) = (&self.replica, &self.replica.state);
+        let history = match basis {
             Basis::Own => {
+                let revision = state.with(Keyspace::revision);
                 self.apply_rest().await?;
-                self.replica.state.position().0
+                replica.links.history().continued_as(formation, revision)
             }
             // The rest of the log is dropped, so no client may hear that it took effect.
-            Basis::Given { last, keyspace } => {
-                self.replica.state.forget_position();
-                let meta = SnapshotMeta { last_log_id: Some(last), ..SnapshotMeta::default() };
-                self.replica.state.install(&meta, *keyspace);
-                Some(last)
+            Basis::Given(given) => {
+                let (copy, keyspace) = *given;
+                let history = copy.history.continued_as(formation, keyspace.revision());
+                if replica.links.formation().branch() != copy.formation().branch() {
+                    self.bring_along(&history, false);
+                    state.time.forget();
+                }
+                if let Some(recorder) = state.recorder.get() {
+                    recorder.adopt(&copy, keyspace.fork()).await;
+                }
+                state.forget_position();
+                let last_log_id = Some(foreign_id(replica.node, copy.position.index));
+                state.install(&SnapshotMeta { last_log_id, ..SnapshotMeta::default() }, keyspace);
+                history
             }
         };
+        let last = state.position().0;
         let last = last.ok_or_else(|| Error::Fatal("there is no state to go on from".into()))?;
         let own: BTreeMap<NodeId, Placement> =
             BTreeMap::from([(self.replica.node, self.replica.placement.clone())]);
@@ -182,6 +204,7 @@ impl Survival {
         let vote = Vote::new(term.saturating_add(1), self.replica.node);
         self.replica.log.start_over(last, vote, formation).await.map_err(|e| fatal(&e))?;
         self.replica.links.set_formation(formation);
+        self.learn_history(&history);
         Ok(())
     }
 
@@ -190,8 +213,7 @@ impl Survival {
     pub(crate) async fn abandon(&self, formation: FormationId) -> Result<(), Error> {
         let change = async || {
             self.stop_engine().await;
-            self.note_fork(formation);
-            self.forget_formation(0);
+            self.forget_formation(0).await?;
             self.replica.links.set_formation(formation);
             Ok(())
         };
@@ -204,32 +226,55 @@ impl Survival {
     pub(crate) async fn yield_to(
         &self,
         before: FormationId,
-        formation: FormationId,
-        (index, settings, fork): (u64, Followed, Option<Fork>),
+        cluster: &History,
+        (index, settings): (u64, Followed),
     ) -> Result<bool, Error> {
         let mut is_done = false;
         let change = async || {
+            let has_served = self.has_leader();
             self.stop_engine().await;
             // This node may have promised a lease to the leader that it leaves. It votes there no more, so that holds.
-            self.bring_along(formation, fork);
-            self.forget_formation(index);
+            self.bring_along(cluster, has_served);
+            self.forget_formation(index).await?;
             self.replica.state.time.forget();
             self.observers.upstream.forget_known();
-            self.replica.enter_from(formation, settings, index);
+            self.replica.enter_from(cluster.formation, settings, index);
+            self.learn_history(cluster);
             is_done = true;
             Ok(())
         };
-        self.replace(|now| now == before && !self.replica.log.is_durable(), change).await?;
+        self.replace(|now| now == before, change).await?;
         Ok(is_done)
     }
 
+    /// Describes the applied state, which stays in memory when the log is dropped.
+    fn applied_record(&self) -> Option<Record> {
+        let (own, applied) = (self.own_record()?, Position::at(self.replica.state.position().0?));
+        let position = Position { leader: applied.leader, index: applied.index, ..own.position };
+        Some(Record { kind: Kind::Memory, position, ..own })
+    }
+
+    /// Keeps the state for a merge into `winner`, unless it is only an older copy. There is no engine.
+    fn bring_along(&self, winner: &History, has_served: bool) {
+        if let Some(own) =
+            self.applied_record().filter(|it| has_served || !winner.replaces(&it.history))
+        {
+            self.splits.bring(&own, self.replica.state.with(Keyspace::fork), winner);
+        }
+    }
+
     /// Empties the log, and waits for a snapshot that stands at `index` or later. There is no engine.
-    fn forget_formation(&self, index: u64) {
+    async fn forget_formation(&self, index: u64) -> Result<(), Error> {
+        if let Some(own) = self.applied_record() {
+            *self.census.left.lock() = Some(own);
+        }
         self.splits.note_left(self.replica.links.formation());
         self.replica.state.await_snapshot(index);
-        self.replica.log.clear();
+        self.replica.snapshots.forget();
+        self.replica.log.clear().await.map_err(|e| fatal(&e))?;
         self.replica.state.forget_position();
         self.first_promise.forget();
+        Ok(())
     }
 
     /// Changes what the engine stands on while there is none, and starts the next. Does nothing if

@@ -9,10 +9,12 @@ use std::sync::Arc;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
+use super::census::Census;
 use super::first_promise::FirstPromise;
 use super::formation::Candidate;
 use super::loss::MajorityLoss;
 use super::proof::Proofs;
+use super::resume::Promises;
 use super::split::Splits;
 use crate::consensus::observers::shared::Observers;
 use crate::consensus::replica::shared::Replica;
@@ -34,12 +36,14 @@ pub(crate) struct Survival {
     pub(crate) living: Mutex<Vec<Candidate>>,
     pub(crate) proofs: Proofs,
     pub(crate) splits: Splits,
+    pub(crate) census: Census,
+    pub(crate) promises: Promises,
 }
 
 impl Survival {
     pub(crate) fn new(voters: Arc<Voters>) -> Self {
         let (first_promise, loss) = (FirstPromise::default(), MajorityLoss::default());
-        let (living, proofs, splits) = Default::default();
+        let (living, proofs, splits, census, promises) = Default::default();
         Self {
             replica: Arc::clone(&voters.replica),
             observers: Arc::clone(&voters.observers),
@@ -51,12 +55,19 @@ impl Survival {
             living,
             proofs,
             splits,
+            census,
+            promises,
         }
     }
 
     /// Names a cluster that is founded now.
     pub(crate) fn new_formation(&self) -> FormationId {
         FormationId::founded(self.replica.clock.now().as_millis(), self.replica.draw())
+    }
+
+    /// Returns whether this node is a member, and has a leader that a quorum follows.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.replica.is_member() && self.observers.is_led()
     }
 
     /// Tells whether this node has applied the opening of its own session in its incarnation.
@@ -69,7 +80,7 @@ impl Survival {
     /// did it.
     pub(crate) fn begin_anew_as(&self, origin: Option<String>) {
         self.loss.done(origin);
-        self.proofs.forget_answers();
+        self.census.forget();
         self.observers.contact.renew();
         self.replica.yield_promise.forget();
     }

@@ -16,7 +16,7 @@ const STEP_MAX: Duration = LOOK.saturating_mul(4);
 #[derive(Debug, Default)]
 pub(crate) struct Silence {
     looked: Option<Instant>,
-    lasted: Duration,
+    pub(super) lasted: Duration,
 }
 
 impl Silence {

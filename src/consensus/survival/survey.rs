@@ -10,7 +10,6 @@ use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::arbiter::{Other, SurveyAnswer, View};
-use super::probe::Report;
 use super::shared::Survival;
 use crate::consensus::replica::wire::{Answer, Call};
 use crate::host::Evidence;
@@ -37,37 +36,18 @@ impl Survival {
         let known: BTreeSet<_> = voters.chain(with_session).collect();
         let (is_current, is_led) = (self.is_current(), self.observers.is_led());
         let last = self.replica.last_log_id().await;
-        let (formation, mut answers) = (self.replica.links.formation(), self.proofs.answers());
-        let is_apart = |it: &Report| it.formation != Some(formation);
-        let is_other_led = answers.values().any(|it| is_apart(it) && it.leader.is_some());
-        let away: BTreeSet<_> =
-            answers.iter().filter(|(_, it)| is_apart(it)).map(|(id, _)| *id).collect();
-        let has_left = |it: &Report| is_apart(it) && it.left.contains(&formation);
-        let left: BTreeSet<_> =
-            answers.iter().filter(|(_, it)| has_left(it)).map(|(id, _)| *id).collect();
-        answers.retain(|_, it| !is_apart(it));
-        let mut has_far_proof = !left.is_disjoint(&known);
+        let (host, peers) = (&self.replica.links.host, &self.replica.links.peers);
         let other = |id: &NodeId| {
-            let (mut evidence, report) = (self.replica.links.host.evidence(*id), answers.get(id));
-            if evidence == Evidence::Unknown && self.proofs.is_dead(*id) {
-                (evidence, has_far_proof) = (Evidence::Dead { is_durable: false }, true);
-            }
-            let is_here = evidence == Evidence::Alive && !away.contains(id);
+            let evidence = host.evidence(*id);
             let other = Other {
                 evidence,
                 told: self.loss.told(*id),
-                is_in_memory: !is_led && self.replica.links.host.is_in_memory(*id),
-                has_left: left.contains(id),
-                is_known: known.contains(id),
-                is_probed: report.is_some(),
-                is_current: report.is_none_or(|it| it.is_current),
-                may_continue: report
-                    .map_or(is_here && self.replica.links.peers.may_vote(*id), |it| it.may_vote),
+                is_in_memory: !is_led && host.is_in_memory(*id),
+                may_continue: evidence == Evidence::Alive && peers.may_vote(*id),
             };
             (*id, other)
         };
-        let all = known.iter().chain(answers.keys()).filter(|id| **id != self.replica.node);
-        let others = all.map(other).collect();
+        let others = known.iter().filter(|id| **id != self.replica.node).map(other).collect();
         let lost = self.loss.lost().unwrap_or_else(Instant::now);
         let apart = self.observers.contact.led().map(|at| lost.saturating_duration_since(at));
         let conduct = self.replica.own.conduct;
@@ -84,12 +64,9 @@ impl Survival {
             silence_max: self.replica.timing().session_timeout,
             claim: None,
             may_vote: conduct.may_vote,
-            is_open_fleet: conduct.is_fleet || has_far_proof,
+            is_fleet: conduct.is_fleet,
             lost_for: lost.elapsed(),
             is_promised_away: self.loss.is_promised_away(),
-            continue_after: conduct.continue_after,
-            is_pinned: !is_led && self.is_pinned(),
-            is_other_led,
         }
     }
 }
@@ -134,6 +111,9 @@ pub(crate) async fn survey(shared: &Survival, promise: Option<(NodeId, Formation
             return Answer::Refused { reason: format!("promised to node {taker}") };
         }
         shared.loss.promise_away();
+        if let Some(placement) = shared.observers.placement_of(to) {
+            shared.promises.give(&shared.replica, (to, placement), next);
+        }
         is_promised = true;
     }
     Answer::Surveyed { last: shared.replica.last_log_id().await, is_led, is_promised }

@@ -119,7 +119,7 @@ async fn a_late_request_for_a_promise_does_not_reset_a_member() {
     let nodes = [node(&network, 1).await, node(&network, 2).await];
     form(&nodes).await;
     let links = &nodes[0].consensus.shared.replica.links;
-    let entered = links.formations();
+    let entered = links.histories();
     assert!(promises(&nodes[1], &nodes[0], links.formation()).await);
     assert!(!entered.has_changed().unwrap());
 }
@@ -171,17 +171,17 @@ async fn a_withdrawn_promise_does_not_take_a_node_out_of_the_cluster_that_it_has
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_founder_that_loads_its_state_for_long_promises_nothing_else() {
+async fn a_promise_to_a_founder_that_loads_for_long_is_reported_to_its_rival() {
+    use crate::consensus::survival::{probe, resume};
     let network = MemoryNetwork::new(1);
-    let (founder, rival) = (node(&network, 1).await, node(&network, 2).await);
-    let promise = &founder.consensus.shared.first_promise;
-    let load = async {
-        until("the promise to expire", || promise.holder().is_none()).await;
-        assert!(!promises(&rival, &founder, FormationId::first(7)).await);
-        Ok(None)
-    };
-    founder.consensus.found(&[], load).await.unwrap();
-    write(&founder, "f", "v").await.unwrap();
+    let (holder, from) = (node(&network, 1).await, FormationId::first(7));
+    let shared = &holder.consensus.shared;
+    let founder = |number| (NodeId::from_random(number), shared.replica.placement.clone());
+    resume::answer(shared, founder(2), from, from.next(2)).await;
+    tokio::time::advance(Duration::from_secs(3600)).await;
+    let answer = resume::answer(shared, founder(3), from, from.next(3)).await;
+    let records = probe::read(answer).unwrap().records;
+    assert!(records.iter().any(|it| it.position.holders == [founder(2)]), "{records:?}");
 }
 
 #[tokio::test(start_paused = true)]

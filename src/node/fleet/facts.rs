@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use crate::consensus::{Traits, settled};
-use crate::membership::{Facts, SEEDLESS};
+use crate::membership::{Facts, SEEDLESS, View};
 use crate::node::lifecycle::Phase;
 use crate::node::{Config, Node};
 use crate::time::beat;
@@ -17,7 +17,7 @@ const VOTE: &str = "vote";
 const BOOT: &str = "boot";
 /// In milliseconds; see [`Traits::distance`].
 const DISTANCE: &str = "distance";
-/// Told by a node that would found a cluster: the index of the state that it would begin with.
+/// Told by a node that may bootstrap, or whose machine remembers a cluster: the index that it remembers.
 pub(super) const FOUNDS: &str = "founds";
 /// Told by the node that has founded a cluster: the index of the state that it has begun with.
 pub(super) const BEGAN: &str = "began";
@@ -68,6 +68,12 @@ fn traits(facts: &Facts) -> Option<Traits> {
     })
 }
 
+/// Passes what the nodes say about themselves to consensus.
+pub(super) fn pass_traits(node: &Node, view: &View) {
+    let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
+    node.0.consensus.set_traits(all.collect());
+}
+
 /// Tells consensus of the others, and the others of this node's distance. Runs until the node leaves.
 pub(super) async fn run(node: &Node) {
     let (mut views, mut looks) = (node.0.membership.changes(), beat::every(LOOK));
@@ -80,8 +86,7 @@ pub(super) async fn run(node: &Node) {
                     return;
                 }
                 let view = views.borrow_and_update().clone();
-                let all = view.values().filter_map(|it| Some((it.id, traits(&it.facts)?)));
-                node.0.consensus.set_traits(all.collect());
+                pass_traits(node, &view);
             }
             _ = looks.tick() => {
                 let distance = settled(told, node.0.consensus.distance());

@@ -1,11 +1,11 @@
-//! Decides when a node without a cluster may bootstrap one, and runs the loop that keeps a node in
-//! a cluster.
+//! Runs the loop that keeps a node in a cluster, and decides when the seeds allow an empty one.
 //!
-//! `consensus` gathers the promises. Invariant: a node bootstraps only when every seed has answered
-//! or has long been silent, no known node is in a cluster, and unknown members have had time to
-//! call.
+//! `consensus` decides everything that concerns an existing state. Invariant: a node bootstraps only
+//! when no node in reach knows of a state, every seed has answered or has long been silent, and
+//! unknown members have had time to call.
 
 use std::cmp::Reverse;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use tokio::time::Instant;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::facts::{self, BEGAN, FOUNDS};
 use super::merge;
 use super::seeds::{Found, Known, Origin};
-use crate::consensus::{Backup, Candidate, Expect};
+use crate::consensus::{self, Backup, Candidate, Expect, Surroundings};
 use crate::ids::{FormationId, Placement};
 use crate::membership::{Member, State, View};
 use crate::node::lifecycle::Phase;
@@ -30,6 +30,10 @@ const SILENCE: Duration = Duration::from_secs(5);
 const BUSY_MAX: Duration = Duration::from_secs(15);
 /// How long a node waits for a better founder that does not act.
 const TURN_MAX: Duration = Duration::from_secs(15);
+/// How long an empty node waits for a silent address of a DNS name, unless the URL says otherwise.
+const BOOTSTRAP_WAIT: Duration = Duration::from_secs(300);
+/// How long a provisional cluster must have most seeds as members, if some never answer.
+const ESTABLISHED_AFTER: Duration = Duration::from_secs(600);
 
 /// How a node comes into its first cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -115,66 +119,168 @@ pub(super) fn has_seed(known: &Known) -> bool {
 struct Seeker<'a> {
     node: &'a Node,
     way: BootstrapMode,
+    /// The backup that this node is to restore.
+    backup: Option<Backup>,
+    started: Instant,
     /// When it may found at the earliest.
     from: Instant,
     /// Since when nothing but a better founder has kept it from founding.
     able_since: Option<Instant>,
+    /// Since when most seeds have been members of its provisional cluster.
+    majority_since: Option<Instant>,
+    /// Whether it is the only voter of its data folder's cluster, and has yet to hear its seeds. A
+    /// recovery or a restore may have replaced that cluster.
+    is_held: bool,
     announced: Option<FormationId>,
-    /// Whether it has ever been in a cluster, and how far it has applied that one's log.
+    /// The index that it has gossiped as [`FOUNDS`].
+    remembered: u64,
+    /// Whether it has ever been in a cluster.
     has_joined: bool,
-    applied: u64,
 }
 
 impl Seeker<'_> {
-    async fn step(&mut self) {
+    async fn step(&mut self) -> Result<(), consensus::Error> {
         let (node, consensus) = (self.node, &self.node.0.consensus);
         let view = node.0.membership.view();
         let others = candidates(node, &view);
-        let may_found = self.may_found(&others);
-        let expect = match self.way {
-            BootstrapMode::Counted(expect) if may_found => Some(expect),
-            BootstrapMode::Counted(_)
-            | BootstrapMode::Alone
-            | BootstrapMode::Any
-            | BootstrapMode::Join => None,
+        let is_settled = !consensus.is_led() && self.look_around(&view, &others).await;
+        if self.backup.is_some() {
+            let Some(backup) = self.backup.take_if(|_| is_settled) else { return Ok(()) };
+            consensus.restore(backup, &others).await?;
+        }
+        let (origin, problem) = self.judge_seeds(&others);
+        *node.0.fleet.problems.bootstrap.lock() = problem;
+        let origin = self.may_found(&others, origin.filter(|_| is_settled));
+        let expect = if let BootstrapMode::Counted(expect) = self.way {
+            origin.and(Some(expect))
+        } else {
+            None
         };
         consensus.step_towards_cluster(&others, expect).await;
-        if may_found && self.way == BootstrapMode::Any && self.is_first(&view, &others) {
-            let stored = async {
-                let Some(machine) = &node.0.fleet.machine else { return Ok(None) };
-                let stored = machine.load().await?;
-                let index = stored.as_ref().map_or(0, Backup::index);
-                node.0.membership.put(BEGAN, &index.to_string()).await;
-                Ok(stored)
-            };
-            if let Err(error) = consensus.found(&others, stored).await {
-                node.fail(&error.to_string());
-            }
+        if let Some(origin) =
+            origin.filter(|_| self.way == BootstrapMode::Any && self.is_first(&view, &others))
+        {
+            consensus.found(&others, origin).await?;
+            node.0.membership.put(BEGAN, "0").await;
         }
         if let Some(brought) = consensus.take_brought() {
             merge::begin(node, brought).await;
         }
+        if let Some(text) = consensus.take_warning() {
+            node.show_problem(text);
+        }
         self.announce().await;
+        Ok(())
     }
 
-    fn may_found(&mut self, others: &[Candidate]) -> bool {
-        let (node, now) = (self.node, Instant::now());
-        if node.0.consensus.formation().is_some() || others.iter().any(|it| it.formation.is_some())
+    /// Passes what a node without a leader sees to consensus. Returns whether the seeds are settled.
+    async fn look_around(&mut self, view: &View, others: &[Candidate]) -> bool {
+        let (node, consensus, config) = (self.node, &self.node.0.consensus, &self.node.0.config);
+        facts::pass_traits(node, view);
+        if consensus.formation().is_none() {
+            let index = consensus.remembered();
+            if std::mem::replace(&mut self.remembered, index) != index {
+                node.0.membership.put(FOUNDS, &index.to_string()).await;
+            }
+        }
+        let known = node.0.fleet.contacts.lock();
+        let has_answers = are_settled(&known, others, config.cluster.bootstrap_expect == 0);
+        if self.is_held && (has_answers || self.started.elapsed() >= SILENCE) {
+            self.is_held = false;
+            consensus.hold_election(false);
+        }
+        let is_settled = has_answers && self.started.elapsed() >= CALLERS_WAIT;
+        let stored = others.iter().filter(|it| it.formation.is_none()).filter_map(|it| {
+            let index = facts::read(&view.get(&it.node)?.facts, FOUNDS)?;
+            (index > 0).then_some((it.node, index))
+        });
+        // A seed that refuses keeps only an empty cluster from beginning.
+        let may_resume =
+            are_settled(&known, others, false) && self.started.elapsed() >= CALLERS_WAIT;
+        let machine = node.0.fleet.machine.as_ref();
+        consensus.set_surroundings(Surroundings {
+            is_settled: may_resume && self.backup.is_none() && can_be_called(config),
+            silent_seeds: known.silent().map(|(address, _)| address).collect(),
+            stored: stored.collect(),
+            waited: machine.filter(|_| !self.has_joined).map_or(Duration::ZERO, |it| it.waited()),
+            keep_state: machine.map_or(Duration::ZERO, |it| it.keep_state()),
+            may_bootstrap: config.node.vote && !config.cluster.join_only,
+        });
+        is_settled
+    }
+
+    /// Returns the origin of a cluster that began now, unless the seeds allow none. Also returns the
+    /// problem that silent seeds cause.
+    fn judge_seeds(&mut self, others: &[Candidate]) -> (Option<consensus::Origin>, Option<String>) {
+        let (node, known) = (self.node, self.node.0.fleet.contacts.lock());
+        if node.0.consensus.formation().is_some() {
+            return (None, self.review_origin(&known, others));
+        }
+        let wait =
+            node.0.fleet.machine.as_ref().map(|it| it.bootstrap_wait().unwrap_or(BOOTSTRAP_WAIT));
+        // A name lists the machines that exist, so a silent one probably runs the fleet.
+        let is_listed = |(address, seed): &(SocketAddr, &str)| {
+            seed.parse::<SocketAddr>().is_err() && address.ip() != node.address().ip()
+        };
+        if let Some(wait) =
+            wait.filter(|it| self.started.elapsed() < *it && self.way != BootstrapMode::Join)
+            && let Some((address, seed)) = known.silent().find(is_listed)
         {
+            let text = format!(
+                "waiting for {address}, which {seed} lists and which may run the fleet: start a node there, or mend the network. An empty cluster begins after {wait:?} (bootstrap_wait in the URL)"
+            );
+            return (None, Some(text));
+        }
+        let needs_seed = self.way == BootstrapMode::Any && !node.0.config.node.seeds.is_empty();
+        let is_certain = known.silent().next().is_none() && known.unresolved.is_empty();
+        let origin = if is_certain {
+            consensus::Origin::Established
+        } else {
+            consensus::Origin::Provisional
+        };
+        ((!needs_seed || has_seed(&known)).then_some(origin), None)
+    }
+
+    /// Establishes a provisional cluster once its seeds are members. Until then, describes it.
+    fn review_origin(&mut self, known: &Known, others: &[Candidate]) -> Option<String> {
+        let history =
+            Some(self.node.0.consensus.history()).filter(consensus::History::is_provisional)?;
+        let is_member = |it: &Candidate| it.formation == Some(history.formation);
+        let members = known.seeds().filter(|(.., found)| {
+            **found == Found::Itself
+                || others.iter().any(|it| **found == Found::Node(it.node) && is_member(it))
+        });
+        let (members, all) = (members.count(), known.seeds().count() + known.unresolved.len());
+        let since = self.majority_since.unwrap_or_else(Instant::now);
+        self.majority_since = (members > all / 2).then_some(since);
+        let is_sure = if members == all {
+            known.listed.as_ref().is_some_and(|it| it.len() <= known.contacts.len())
+        } else {
+            since.elapsed() >= ESTABLISHED_AFTER
+        };
+        if is_sure && others.iter().all(is_member) {
+            self.node.0.consensus.establish();
+            return None;
+        }
+        Some("this cluster began empty, without an answer from all seeds; it yields if one of them has the fleet's state".to_owned())
+    }
+
+    /// Returns `origin` if no node in reach has a state, or has lately had one.
+    fn may_found(
+        &mut self,
+        others: &[Candidate],
+        origin: Option<consensus::Origin>,
+    ) -> Option<consensus::Origin> {
+        let (consensus, now) = (&self.node.0.consensus, Instant::now());
+        if consensus.formation().is_some() || others.iter().any(|it| it.formation.is_some()) {
             self.from = now + SILENCE;
         }
-        let config = &node.0.config;
-        let is_able = now >= self.from && {
-            let known = node.0.fleet.contacts.lock();
-            let needs_seed = self.way == BootstrapMode::Any && !config.node.seeds.is_empty();
-            are_settled(&known, others, config.cluster.bootstrap_expect == 0)
-                && (!needs_seed || has_seed(&known))
-        };
-        self.able_since = is_able.then(|| self.able_since.unwrap_or(now));
-        is_able
+        let origin = origin.filter(|_| now >= self.from && consensus.may_bootstrap());
+        self.able_since = origin.map(|_| self.able_since.unwrap_or(now));
+        origin
     }
 
-    /// Tells whether this node has the newest state of all that would found, or among equals the lowest id.
+    /// Tells whether this node remembers most of all that would found, or among equals has the lowest id.
     fn is_first(&self, view: &View, others: &[Candidate]) -> bool {
         let rank = |id| Some((facts::read::<u64>(&view.get(&id)?.facts, FOUNDS)?, Reverse(id)));
         let is_overdue = self.able_since.is_some_and(|since| since.elapsed() > TURN_MAX);
@@ -186,43 +292,39 @@ impl Seeker<'_> {
         let (node, formation) = (self.node, self.node.0.consensus.formation());
         if formation.is_some() {
             node.enter(Phase::Syncing);
-            self.applied = node.0.consensus.applied();
         }
         if std::mem::replace(&mut self.announced, formation) == formation {
             return;
         }
         node.0.membership.set_formation(formation.unwrap_or(FormationId::NONE)).await;
-        if let Some(formation) = formation {
-            if std::mem::replace(&mut self.has_joined, true) {
-                node.note_formation(formation);
-            }
-            return;
-        }
-        let config = &node.0.config;
-        let may_found = can_be_called(config) && config.node.vote && !config.cluster.join_only;
-        if may_found && node.0.consensus.is_between_clusters() {
-            // Should the cluster die that it goes to, the state that it has is newer than any in a file.
-            self.way = BootstrapMode::Any;
-            node.0.membership.put(FOUNDS, &(self.applied | 1 << 63).to_string()).await;
+        if let Some(formation) = formation
+            && std::mem::replace(&mut self.has_joined, true)
+        {
+            node.note_formation(formation);
         }
     }
 }
 
 /// Joins or founds a cluster, and goes to another one when that is due. Runs until the node leaves.
-pub(in crate::node) async fn seek_cluster(node: &Node, way: BootstrapMode) {
-    let mut steps = beat::every(STEP);
-    let from = Instant::now() + CALLERS_WAIT;
+pub(in crate::node) async fn seek_cluster(node: &Node, way: BootstrapMode, backup: Option<Backup>) {
+    let (mut steps, started) = (beat::every(STEP), Instant::now());
     let mut seeker = Seeker {
         node,
         way,
-        from,
+        backup,
+        started,
+        from: started,
         able_since: None,
+        majority_since: None,
+        is_held: node.0.fleet.machine.is_some() && node.0.consensus.hold_election(true),
         announced: None,
+        remembered: 0,
         has_joined: false,
-        applied: 0,
     };
     while node.phase() < Phase::Leaving {
         steps.tick().await;
-        seeker.step().await;
+        if let Err(error) = seeker.step().await {
+            return node.fail(&error.to_string());
+        }
     }
 }

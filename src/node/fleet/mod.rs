@@ -16,6 +16,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
 use async_trait::async_trait;
 
@@ -24,7 +25,7 @@ pub(super) use self::founding::{BootstrapMode, seek_cluster};
 use self::problems::Problems;
 use self::seeds::Contacts;
 use super::{Node, StartError};
-use crate::consensus::{Backup, Brought};
+use crate::consensus::Record;
 use crate::transport::{self, Socket};
 
 /// What the processes of one machine share in a fleet.
@@ -36,15 +37,17 @@ pub(crate) trait Machine: fmt::Debug + Send + Sync {
     /// Where the other processes of the machine are reached.
     fn neighbours(&self) -> Vec<SocketAddr>;
 
-    /// The index of the state that earlier processes had left here when this one started; zero for none.
-    fn stored(&self) -> u64;
+    /// Returns for how long a copy outlives its process.
+    fn keep_state(&self) -> Duration;
 
-    /// Reads the state that earlier processes have left, for a new cluster.
-    async fn load(&self) -> Result<Option<Backup>, String>;
+    /// Returns how long the processes before this one have waited for a newer copy.
+    fn waited(&self) -> Duration;
 
-    /// Is called when the node is in sync, before it serves. Gives the state that earlier processes have left, if it is of another
-    /// cluster and beyond the index that this one `began` with.
-    async fn admit(&self, node: &Node, began: Option<u64>) -> Option<Backup>;
+    /// Returns how long an empty node waits for a silent address of a DNS name, if the URL says.
+    fn bootstrap_wait(&self) -> Option<Duration>;
+
+    /// Is called when the node is in sync, before it serves.
+    async fn admit(&self, node: &Node);
 }
 
 /// What the tasks of this module share.
@@ -68,19 +71,32 @@ pub(super) async fn run(node: &Node) {
     tokio::join!(seeds::run(node), facts::run(node), problems::run(node));
 }
 
-/// Lets the machine of a node know that it is in sync, and carries over a state that the fleet has begun without.
+/// Lets the machine of a node know that it is in sync.
 pub(super) async fn admit(node: &Node) {
-    let Some(machine) = &node.0.fleet.machine else { return };
-    let (view, formation) = (node.0.membership.view(), node.0.consensus.formation());
-    let members = view.values().filter(|it| it.facts.formation == formation && it.id != node.0.id);
-    let began = members.filter_map(|member| facts::read(&member.facts, facts::BEGAN)).max();
-    if let Some(kept) = machine.admit(node, began).await {
-        let (applied, keyspace) = kept.into_parts();
-        merge::begin(node, Brought { formation: merge::KEPT, applied, since: 0, keyspace }).await;
+    if let Some(machine) = &node.0.fleet.machine {
+        machine.admit(node).await;
     }
 }
 
 impl Node {
+    /// Begins to merge a stored copy of another history. Returns `false` if it cannot be read.
+    pub(crate) async fn absorb(&self, copy: &Record) -> bool {
+        let (view, consensus) = (self.0.membership.view(), self.consensus());
+        let history = consensus.history();
+        let members = view.values().filter(|it| it.facts.formation == Some(history.formation));
+        let began = members.filter_map(|member| facts::read(&member.facts, facts::BEGAN)).max();
+        // Up to release 0.3.0, only the index shows that a cluster continues a copy.
+        let is_continued = copy.formation().lineage != history.formation.lineage
+            && copy.history.diverged_at(&history).is_none()
+            && copy.position.index <= began.unwrap_or_else(|| consensus.applied());
+        if !is_continued && let Err(error) = consensus.bring(copy).await {
+            tracing::error!(%error, "cannot merge a state that this machine has kept");
+            self.show_problem(error.to_string());
+            return false;
+        }
+        true
+    }
+
     /// Takes connections on a second socket too, which others reach at `address`.
     pub(crate) fn listen_also(
         &self,

@@ -33,17 +33,34 @@ const SPLIT: &str = "a split";
 pub(super) struct Problems {
     present: Mutex<BTreeMap<String, (String, Instant)>>,
     happened: Mutex<Option<(String, Instant)>>,
+    unsaved: Mutex<Option<String>>,
+    /// What keeps this node from bootstrapping, or its cluster from being established.
+    pub(super) bootstrap: Mutex<Option<String>>,
 }
 
 impl Node {
     /// Says for people what is wrong between this node and the others.
     pub(in crate::node) fn problems(&self) -> Vec<String> {
-        let Problems { present, happened } = &self.0.fleet.problems;
+        let Problems { present, happened, .. } = &self.0.fleet.problems;
         let mut all: Vec<_> = present.lock().values().map(|(text, _)| text.clone()).collect();
         all.extend(
             happened.lock().clone().filter(|(_, at)| at.elapsed() < SHOWN).map(|(text, _)| text),
         );
+        all.extend(self.unsaved());
         all
+    }
+
+    /// Returns why this node cannot keep a copy of the state on its machine.
+    ///
+    /// After [`Node::leave`], it returns a reason only if no other node has taken the state over. The
+    /// program should then exit with an error.
+    #[must_use]
+    pub fn unsaved(&self) -> Option<String> {
+        self.0.fleet.problems.unsaved.lock().clone()
+    }
+
+    pub(crate) fn set_unsaved(&self, reason: Option<String>) {
+        *self.0.fleet.problems.unsaved.lock() = reason;
     }
 
     /// Shows something that has happened as a problem for a while.
@@ -141,11 +158,17 @@ fn about_links(node: &Node, down: &mut BTreeMap<NodeId, Instant>) -> Vec<(String
 /// Looks for problems, and logs the new ones. Runs until the node leaves.
 pub(super) async fn run(node: &Node) {
     let (mut looks, mut down) = (beat::every(LOOK), BTreeMap::new());
+    let mut last_wait = None;
     while node.phase() < Phase::Leaving {
         looks.tick().await;
         let splits = node.0.consensus.lasting_splits().into_iter();
         let splits = splits.map(|(other, text)| (format!("{SPLIT} from {other}"), text));
-        let found = splits.chain(about_links(node, &mut down)).chain(about_seeds(node));
+        let wait =
+            node.0.consensus.awaited().or_else(|| node.0.fleet.problems.bootstrap.lock().clone());
+        // Most waits of a start are over at once. Each other one is logged.
+        let has_lasted = std::mem::replace(&mut last_wait, wait.clone()).is_some();
+        let wait = wait.filter(|_| has_lasted).map(|text| (format!("a wait: {text}"), text));
+        let found = splits.chain(wait).chain(about_links(node, &mut down)).chain(about_seeds(node));
         let is_outside = node.phase() < Phase::Ready;
         let mut present = node.0.fleet.problems.present.lock();
         let before = std::mem::take(&mut *present);

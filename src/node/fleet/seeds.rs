@@ -46,6 +46,7 @@ pub(super) enum Found {
 pub(super) enum Origin {
     /// It stands behind this seed.
     Seed(String),
+    /// A process of this machine, or one that may have a newer copy than this machine.
     Neighbour,
     /// A node of this name advertises it, and its packets come from there.
     Caller(String, SocketAddr),
@@ -74,6 +75,23 @@ pub(super) struct Known {
     pub(super) is_seed: bool,
     /// The seeds and the neighbours. None until they have been looked up once.
     pub(super) listed: Option<BTreeMap<SocketAddr, Origin>>,
+}
+
+impl Known {
+    /// Returns each address behind a seed, with the seed and the last result of dialling it.
+    pub(super) fn seeds(&self) -> impl Iterator<Item = (SocketAddr, &str, &Found)> {
+        self.contacts.iter().filter_map(|(address, contact)| {
+            let Origin::Seed(seed) = &contact.origin else { return None };
+            Some((*address, seed.as_str(), &contact.found))
+        })
+    }
+
+    /// Returns the addresses at which no node of this fleet answers, each with its seed.
+    pub(super) fn silent(&self) -> impl Iterator<Item = (SocketAddr, &str)> {
+        let silent =
+            self.seeds().filter(|(.., found)| !matches!(found, Found::Itself | Found::Node(_)));
+        silent.map(|(address, seed, _)| (address, seed))
+    }
 }
 
 #[derive(Debug, Default)]
@@ -109,7 +127,10 @@ async fn look_up(node: &Node) {
         let found =
             join_all(seeds.iter().map(|it| resolve(it, config.node.resolver.as_ref()))).await;
         let neighbours = fleet.machine.iter().flat_map(|machine| machine.neighbours());
-        let mut listed: BTreeMap<_, _> = neighbours.map(|it| (it, Origin::Neighbour)).collect();
+        let holders =
+            if node.0.consensus.is_led() { Vec::new() } else { node.0.consensus.holders() };
+        let mut listed: BTreeMap<_, _> =
+            neighbours.chain(holders).map(|it| (it, Origin::Neighbour)).collect();
         {
             let mut known = fleet.contacts.lock();
             let before = std::mem::take(&mut known.unresolved);
@@ -202,7 +223,7 @@ fn due(node: &Node, view: &View) -> Vec<SocketAddr> {
     for (address, origin) in wanted {
         let (found, since) = (Found::Nothing, Instant::now());
         let fresh = || Contact {
-            origin,
+            origin: origin.clone(),
             found,
             since,
             has_answered: false,
@@ -210,6 +231,9 @@ fn due(node: &Node, view: &View) -> Vec<SocketAddr> {
             dialled: None,
         };
         let contact = contacts.entry(address).or_insert_with(fresh);
+        if matches!(origin, Origin::Seed(_)) {
+            contact.origin = origin;
+        }
         let is_due = match &contact.found {
             Found::Node(id) if is_alive(id) => {
                 contact.unheard_since = None;

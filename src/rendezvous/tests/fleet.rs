@@ -94,7 +94,7 @@ fn a_crashed_machine_brings_back_the_writes_that_only_its_journals_have() {
 }
 
 #[test]
-fn a_machine_that_starts_late_carries_its_state_over() {
+fn a_machine_that_starts_late_brings_its_state() {
     let (url, a, b) = (url(4), folder(), folder());
     let first = start(&a, &url);
     first.set("kept");

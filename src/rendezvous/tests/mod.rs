@@ -4,6 +4,7 @@
 
 mod fleet;
 mod kills;
+mod restarts;
 mod unreadable;
 
 use std::collections::BTreeSet;
@@ -476,4 +477,34 @@ async fn a_state_above_the_limit_leaves_no_file() {
     let saved = tokio::task::spawn_blocking(saving).await.unwrap();
     assert!(saved.unwrap_err().to_string().contains("exceeds the limit of 9 B"));
     assert_eq!(std::fs::read_dir(place.path()).unwrap().count(), 0);
+}
+
+#[cfg(unix)]
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_swept_folder_comes_back_with_its_lock_and_its_journal() {
+    let (outer, folder) = folder();
+    let (first, place) = (join(&folder).await, place(&folder));
+    set(&first, "kept").await;
+    std::fs::rename(&folder, outer.path().join("swept")).unwrap();
+    let is_member = || place.members(&place.locks(None)).is_ok_and(|all| all.len() == 1);
+    until(|| is_member() && place.young_journals(KEEP_STATE).len() == 1).await;
+    let second = join(&folder).await;
+    is_one_cluster(&[first.clone(), second.clone()]);
+    assert!(has(&second, "kept").await);
+    tokio::join!(first.leave(), second.leave());
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 4)]
+async fn a_state_that_cannot_be_saved_is_reported_and_keeps_its_journal() {
+    let (_outer, folder) = folder();
+    let (node, obstacle) = (join(&folder).await, place(&folder).path().join("state.new"));
+    set(&node, "kept").await;
+    std::fs::create_dir(&obstacle).unwrap();
+    node.leave().await;
+    assert!(node.status().problems.contains(&node.unsaved().unwrap()));
+    std::fs::remove_dir(obstacle).unwrap();
+    let next = join(&folder).await;
+    assert!(has(&next, "kept").await);
+    next.leave().await;
+    assert_eq!(next.unsaved(), None);
 }

@@ -10,6 +10,7 @@ use crate::command::cluster::{Agreement, Capacity};
 use crate::command::settings::Settings;
 use crate::command::{Action, Entry, Level};
 use crate::consensus::Recorder;
+use crate::rendezvous::copies::Copies;
 use crate::rendezvous::journal::Journal;
 use crate::rendezvous::journal_files::JournalName;
 use crate::storage::{BackupFile, Encoder};
@@ -143,7 +144,7 @@ async fn from_level_3_on_release_0_2_finds_no_journal_and_a_state_that_it_cannot
     let node = start_in(&elsewhere, "game", config).await.unwrap();
     set(&node, "kept").await;
     // A second journal of the node, which hears only what this test tells it.
-    let journal = Journal::new(place(&folder), Place::Nowhere, &node);
+    let journal = Journal::new(Copies::new(place(&folder), Place::Nowhere, KEEP_STATE), &node);
     journal.update(&node).await;
     let endings = || {
         let names = files(&folder).into_keys();

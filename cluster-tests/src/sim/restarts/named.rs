@@ -30,6 +30,10 @@ pub(super) fn all() -> Vec<(&'static str, Plan)> {
         ("new-disk", new_disk.start(&[0]).start(&[1, 2])),
         ("worker-outlives-the-servers", stop(with_worker, 3).start(&[0, 1, 2])),
         ("bad-release", pods(2).form(1).then([Start(vec![1]), Settle, Wait(1_000), Remove(1)])),
+        (
+            "last-machine-loses-its-folder",
+            stop(three(), 3).then([RebootEmpty(2)]).start(&[0, 1, 2]),
+        ),
         ("control-reverse-order", stop(three(), 3).start(&[2]).start(&[1]).start(&[0])),
         ("control-rolling-restart", (0..3).fold(three(), roll)),
         ("control-deploy", deploy(pods(6).form(3))),

@@ -1,9 +1,8 @@
-//! Decides what survivors do when the majority of the voters is gone. Pure.
+//! Decides what survivors do when this machine's locks show that the majority is gone. Pure.
 //!
-//! Judges from proofs of death and from the answers of living nodes. Does not ask, promise or
-//! re-form. Invariant: survivors stay on their branch only if no node that is not proven dead could
-//! continue the old incarnation. That means that all living nodes have promised, and that the dead
-//! cannot have moved the votes elsewhere while this node was cut off.
+//! This is the quick path for voters of one machine, and the one that release 0.2.0 shares. Where it
+//! halts, `decision` takes over. Invariant: survivors continue only if all living nodes have
+//! promised, and the dead cannot have moved the votes elsewhere while this node was cut off.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,16 +16,10 @@ use crate::ids::NodeId;
 /// others, and those died too, in less.
 pub(crate) const APART_MAX: Duration = Duration::from_secs(5);
 
-/// The same where nodes come and go, and survivors can branch off instead.
+/// The same in a fleet, where nodes come and go.
 const APART_MAX_IN_FLEET: Duration = Duration::from_secs(2);
-/// For how long nodes that never had a session wait for a survivor, before they go on with what they have got.
-const NEWCOMERS_WAIT: Duration = Duration::from_secs(5);
-/// For how long the proofs must have stood before survivors branch off. Those who brought them tell of other nodes meanwhile.
-const PROOF_AGE: Duration = Duration::from_secs(2);
-/// For how long the survivor that goes on waits for entries or a journal that another node has.
-pub(crate) const CATCH_UP_MAX: Duration = Duration::from_secs(10);
-/// What ends a halt.
-pub(crate) const REMEDY: &str = "start the missing processes again on their machines, or mend the network. If they are gone for good, run `quorate recover`; with lost_majority=continue, survivors go on by themselves";
+/// How long the survivor waits for entries that another node has.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 
 /// What one of the others has answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,21 +39,11 @@ pub(crate) enum SurveyAnswer {
 
 /// What is known of another node.
 #[derive(Clone, Copy, Debug)]
-#[expect(clippy::struct_excessive_bools, reason = "each is a fact of its own")]
 pub(crate) struct Other {
     pub(crate) evidence: Evidence,
     pub(crate) told: SurveyAnswer,
     /// Whether it lives on this host and keeps its data in memory alone. Looked at only where no leader is heard.
     pub(crate) is_in_memory: bool,
-    /// Whether it has left this incarnation and emptied its log. It can come back only through a
-    /// leader.
-    pub(crate) has_left: bool,
-    /// Whether it votes or has a session, as far as this node knows.
-    pub(crate) is_known: bool,
-    /// Whether it has answered a probe, so that it can gather the same proofs.
-    pub(crate) is_probed: bool,
-    /// As [`View::is_current`].
-    pub(crate) is_current: bool,
     /// Whether it could be the one that forms the cluster anew.
     pub(crate) may_continue: bool,
 }
@@ -72,8 +55,7 @@ pub(crate) struct View {
     pub(crate) node: NodeId,
     /// The voters; two sets while they change.
     pub(crate) configurations: Vec<BTreeSet<NodeId>>,
-    /// Every other voter, every other node with an open session, and those of this incarnation that
-    /// have answered a probe.
+    /// Every other voter, and every other node with an open session.
     pub(crate) others: BTreeMap<NodeId, Other>,
     /// Whether there is a leader that a quorum answers.
     pub(crate) is_led: bool,
@@ -93,18 +75,12 @@ pub(crate) struct View {
     /// leader is heard.
     pub(crate) claim: Option<Claim>,
     pub(crate) may_vote: bool,
-    /// Whether nodes of other machines come and go. Survivors then branch off when all nodes that they know of are accounted for.
-    pub(crate) is_open_fleet: bool,
+    /// Whether nodes of other machines come and go.
+    pub(crate) is_fleet: bool,
     /// For how long a quorum has been known to be gone.
     pub(crate) lost_for: Duration,
     /// Whether this node has promised another one to follow it, since it last had a leader.
     pub(crate) is_promised_away: bool,
-    /// After how much silence they branch off without proof.
-    pub(crate) continue_after: Option<Duration>,
-    /// Whether this cluster never yields, so that a split would stay.
-    pub(crate) is_pinned: bool,
-    /// Whether a node of another incarnation has told of a leader.
-    pub(crate) is_other_led: bool,
 }
 
 /// What to do now.
@@ -131,7 +107,7 @@ pub(crate) enum Action {
 impl View {
     /// Tells whether a quorum may be alive.
     pub(crate) fn has_quorum(&self) -> bool {
-        let alive = |id: &&NodeId| !is_out(self, **id);
+        let alive = |id: &&NodeId| !is_dead(self, **id);
         let is_there = |set: &BTreeSet<NodeId>| set.iter().filter(alive).count() > set.len() / 2;
         self.configurations.iter().all(is_there)
     }
@@ -144,27 +120,6 @@ impl View {
     /// All who vote, before or after a change that is under way.
     pub(crate) fn voters(&self) -> BTreeSet<NodeId> {
         self.configurations.iter().flatten().copied().collect()
-    }
-
-    /// Tells whether others may go on too, so that the survivors must begin a branch.
-    pub(crate) fn is_in_doubt(&self) -> bool {
-        doubt(self).is_some() || silent(self).is_some()
-    }
-
-    /// The others that have answered.
-    pub(crate) fn answering(&self) -> impl Iterator<Item = NodeId> {
-        let answers = |it: &Other| {
-            matches!(it.told, SurveyAnswer::Free { .. } | SurveyAnswer::Promised { .. })
-        };
-        self.others
-            .iter()
-            .filter(move |(id, it)| answers(it) && !is_out(self, **id))
-            .map(|(id, _)| *id)
-    }
-
-    /// Tells whether the time has come to continue without proof.
-    pub(crate) fn is_overdue(&self) -> bool {
-        !self.is_pinned && self.continue_after.is_some_and(|after| self.silence >= after)
     }
 
     /// The voters that are proven dead.
@@ -196,33 +151,7 @@ pub(crate) fn decide(view: &View) -> Action {
     if let Some(other) = other_to_leave(view).filter(|_| view.has_quorum()) {
         return Action::TakeOver(other);
     }
-    if view.is_other_led && !view.is_pinned {
-        return Action::Halt(format!(
-            "{}; another cluster of this fleet serves",
-            without_leader(view)
-        ));
-    }
-    match doubt(view) {
-        Some(Doubt::Open(reason)) if !view.is_overdue() => {
-            Action::Halt(format!("{reason}; {REMEDY}"))
-        }
-        Some(Doubt::Strangers(reason)) if !view.is_overdue() && !may_branch(view) => {
-            Action::Halt(format!("{reason}; `quorate recover` decides"))
-        }
-        Some(_) | None => among_the_living(view),
-    }
-}
-
-/// Tells whether survivors may go on although nodes that they have never heard of might do so too.
-pub(crate) fn may_branch(view: &View) -> bool {
-    let has_waited =
-        view.lost_for >= PROOF_AGE && (view.is_current || view.silence >= NEWCOMERS_WAIT);
-    view.is_open_fleet && !view.is_pinned && has_waited
-}
-
-/// Tells whether a node can do nothing more in this incarnation.
-fn is_out(view: &View, id: NodeId) -> bool {
-    is_dead(view, id) || view.others.get(&id).is_some_and(|other| other.has_left)
+    doubt(view).map_or_else(|| among_the_living(view), Action::Halt)
 }
 
 fn is_dead(view: &View, id: NodeId) -> bool {
@@ -267,48 +196,35 @@ fn without_leader(view: &View) -> String {
     format!("no leader with a quorum of the {voters} voters is heard; {dead} are known to be dead")
 }
 
-/// Why the old incarnation may go on elsewhere.
-enum Doubt {
-    /// Nodes that this one knows of may live and go on.
-    Open(String),
-    /// Only nodes that this one has never heard of can.
-    Strangers(String),
-}
-
-fn doubt(view: &View) -> Option<Doubt> {
+/// Returns why the old incarnation may go on elsewhere.
+fn doubt(view: &View) -> Option<String> {
     if view.has_quorum() {
-        return Some(Doubt::Open(without_leader(view)));
+        return Some(without_leader(view));
     }
     for id in view.voters().iter().filter(|id| **id != view.node) {
-        let other = view.others.get(id);
-        match other.map_or(Evidence::Unknown, |other| other.evidence) {
-            Evidence::Unknown if !other.is_some_and(|other| other.is_probed || other.has_left) => {
-                let reason =
-                    format!("the majority is dead, and nothing proves whether voter {id} lives");
-                return Some(Doubt::Open(reason));
+        match view.others.get(id).map_or(Evidence::Unknown, |other| other.evidence) {
+            Evidence::Unknown => {
+                return Some(format!(
+                    "the majority is dead, and nothing proves whether voter {id} lives"
+                ));
             }
             Evidence::Dead { is_durable: true } => {
-                let reason = format!(
+                return Some(format!(
                     "the majority is dead, but voter {id} keeps its data on disk: start it again"
-                );
-                return Some(Doubt::Open(reason));
+                ));
             }
-            Evidence::Dead { is_durable: false } | Evidence::Alive | Evidence::Unknown => {}
+            Evidence::Dead { is_durable: false } | Evidence::Alive => {}
         }
     }
     // If the dead voters were a quorum without any living voter, they may have handed their votes
     // on before they died.
     let could_move = view.configurations.iter().all(|set| are_dead_a_quorum(view, set));
-    let apart_max =
-        if view.is_open_fleet && !view.is_pinned { APART_MAX_IN_FLEET } else { APART_MAX };
+    let apart_max = if view.is_fleet { APART_MAX_IN_FLEET } else { APART_MAX };
     let reason = match view.apart {
         _ if !view.is_current => {
             "the voters that this node knows of are dead, but it has not caught up".to_owned()
         }
-        _ if view.others.values().any(|other| other.has_left) => {
-            "the majority is dead or has gone to another cluster".to_owned()
-        }
-        _ if view.is_promised_away && view.is_open_fleet => {
+        _ if view.is_promised_away && view.is_fleet => {
             "the majority is dead, and another node may have gone on".to_owned()
         }
         None => "the majority is dead, and this node has had no leader since its start".to_owned(),
@@ -317,18 +233,12 @@ fn doubt(view: &View) -> Option<Doubt> {
         ),
         Some(_) => return None,
     };
-    Some(Doubt::Strangers(reason))
-}
-
-/// A member that may live and does not answer.
-fn silent(view: &View) -> Option<NodeId> {
-    let is_silent = |it: &Other| it.is_known && it.told == SurveyAnswer::Silent;
-    view.others.iter().find(|(id, it)| is_silent(it) && !is_out(view, **id)).map(|(id, _)| *id)
+    Some(reason)
 }
 
 /// What is left to settle among those who live.
 fn among_the_living(view: &View) -> Action {
-    let living: Vec<_> = view.others.iter().filter(|(id, _)| !is_out(view, **id)).collect();
+    let living: Vec<_> = view.others.iter().filter(|(id, _)| !is_dead(view, **id)).collect();
     if living.iter().any(|(_, other)| other.told == SurveyAnswer::Led) {
         return Action::Rest;
     }
@@ -336,25 +246,20 @@ fn among_the_living(view: &View) -> Action {
         let unasked = living.iter().filter(|(_, other)| other.told == SurveyAnswer::Nothing);
         return Action::Ask(unasked.map(|(id, _)| **id).collect());
     }
-    if let Some(id) = silent(view).filter(|_| !view.is_overdue()) {
+    if let Some((id, _)) = living.iter().find(|(_, other)| other.told == SurveyAnswer::Silent) {
         return Action::Halt(format!(
-            "the majority is dead, and node {id} lives or may live, and does not answer; {REMEDY}"
+            "the majority is dead, and node {id} lives or may live, and does not answer"
         ));
-    }
-    let here: BTreeSet<_> = view.answering().chain([view.node]).collect();
-    let can_elect = |set: &BTreeSet<NodeId>| set.intersection(&here).count() > set.len() / 2;
-    if view.configurations.iter().all(can_elect) {
-        return Action::Halt(without_leader(view));
     }
     let able = living.iter().filter(|(_, other)| other.may_continue);
     let best = able
         .filter_map(|(id, other)| match other.told {
             SurveyAnswer::Free { last } | SurveyAnswer::Promised { last } => {
-                Some((other.is_current, last, Reverse(**id)))
+                Some((last, Reverse(**id)))
             }
             SurveyAnswer::Nothing | SurveyAnswer::Silent | SurveyAnswer::Led => None,
         })
-        .chain(view.may_vote.then_some((view.is_current, view.last, Reverse(view.node))))
+        .chain(view.may_vote.then_some((view.last, Reverse(view.node))))
         .max();
     match best {
         None => {
@@ -369,7 +274,7 @@ fn among_the_living(view: &View) -> Action {
     let index = |last: Option<LogId>| last.map(|id| id.index());
     let has_more = |it: &Other| matches!(it.told, SurveyAnswer::Free { last } if last > view.last && index(last) > index(view.last));
     if view.lost_for < CATCH_UP_MAX
-        && let Some((id, _)) = living.iter().find(|(_, it)| it.is_probed && has_more(it))
+        && let Some((id, _)) = living.iter().find(|(_, it)| has_more(it))
     {
         return Action::Halt(format!(
             "the majority is dead, and this node catches up with node {id}"

@@ -224,11 +224,12 @@ async fn a_cluster_that_yields_loses_its_claims_and_epochs_still_grow() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clusters_with_data_folders_stay_apart_and_say_so() {
+async fn established_clusters_with_data_folders_stay_apart_and_say_so() {
     let mut world = World::new(&[1, 2]);
     world.is_durable = true;
     world.cut(&[1], &[2]);
     let all = [world.fleet(&[1]).await, world.fleet(&[2]).await].concat();
+    all.iter().for_each(|node| node.consensus().establish());
     world.network.heal();
     wait("both report it", || all.iter().all(|node| names(node, "Neither yields"))).await;
     assert_eq!(formations(&all).len(), 2);

@@ -23,16 +23,8 @@ fn at(index: u64) -> Option<LogId> {
 fn view(voters: u64, others: &[(u64, Evidence, SurveyAnswer)]) -> View {
     let other = |(id, evidence, told): &(u64, Evidence, SurveyAnswer)| {
         let is_in_memory = *evidence == Evidence::Alive;
-        let other = Other {
-            evidence: *evidence,
-            told: *told,
-            is_in_memory,
-            has_left: false,
-            is_known: true,
-            is_probed: false,
-            is_current: true,
-            may_continue: is_in_memory,
-        };
+        let other =
+            Other { evidence: *evidence, told: *told, is_in_memory, may_continue: is_in_memory };
         (node(*id), other)
     };
     View {
@@ -48,12 +40,9 @@ fn view(voters: u64, others: &[(u64, Evidence, SurveyAnswer)]) -> View {
         silence_max: Duration::from_secs(2),
         claim: None,
         may_vote: true,
-        is_open_fleet: false,
-        lost_for: Duration::from_secs(3),
+        is_fleet: false,
+        lost_for: CATCH_UP_MAX,
         is_promised_away: false,
-        continue_after: None,
-        is_pinned: false,
-        is_other_led: false,
     }
 }
 
@@ -220,74 +209,17 @@ fn who_was_left_follows_and_goes_on_itself_only_if_nothing_else_is_left() {
     assert_eq!(decide(&left), Action::Follow(Claim { is_shared: true, ..claim }));
 }
 
-fn probe(view: &mut View, number: u64) {
-    let other = view.others.get_mut(&node(number)).unwrap();
-    (other.is_probed, other.may_continue) = (true, true);
-}
-
 #[test]
-fn a_voter_on_another_machine_takes_part_once_it_answers_a_probe() {
-    let dead = |number| (number, DEAD, SurveyAnswer::Nothing);
-    let far = (2, Evidence::Unknown, SurveyAnswer::Free { last: at(11) });
-    let mut five = view(5, &[far, dead(3), dead(4), dead(5)]);
-    halts(&five, "nothing proves");
-    probe(&mut five, 2);
-    assert_eq!(decide(&five), Action::Await(node(2)));
-    five.last = at(12);
-    assert_eq!(decide(&five), Action::Collect(vec![node(2)]));
-    assert!(!five.is_in_doubt());
-}
-
-#[test]
-fn a_late_proof_begins_a_branch() {
-    let mut late = view(3, &[(2, DEAD, SurveyAnswer::Nothing), (3, DEAD, SurveyAnswer::Nothing)]);
-    late.apart = Some(Duration::from_secs(60));
-    halts(&late, "apart");
-    late.is_open_fleet = true;
-    assert!(decide(&late) == Action::Reform && late.is_in_doubt());
-    late.is_other_led = true;
-    halts(&late, "another cluster");
-}
-
-#[test]
-fn without_proof_survivors_go_on_only_when_told_to_and_never_beside_data_folders() {
-    let silent = |number| (number, Evidence::Unknown, SurveyAnswer::Silent);
-    let mut cut = view(3, &[silent(2), silent(3)]);
-    (cut.silence, cut.is_open_fleet) = (Duration::from_secs(3600), true);
-    halts(&cut, "lost_majority=continue");
-    cut.continue_after = Some(Duration::from_secs(10));
-    assert!(decide(&cut) == Action::Reform && cut.is_in_doubt());
-    halts(&View { is_pinned: true, ..cut.clone() }, "no leader");
-    halts(&View { silence: Duration::from_secs(9), ..cut.clone() }, "no leader");
-    halts(&View { may_vote: false, ..cut.clone() }, "may vote");
-    cut.others.get_mut(&node(2)).unwrap().told = SurveyAnswer::Free { last: at(1) };
-    halts(&cut, "no leader");
-}
-
-#[test]
-fn who_has_promised_another_or_was_left_begins_a_branch() {
-    let mut promised =
-        view(3, &[(2, DEAD, SurveyAnswer::Nothing), (3, DEAD, SurveyAnswer::Nothing)]);
-    (promised.is_promised_away, promised.is_open_fleet) = (true, true);
-    assert!(decide(&promised) == Action::Reform && promised.is_in_doubt());
-    let silent = |number| (number, Evidence::Unknown, SurveyAnswer::Silent);
-    let mut left = View { is_open_fleet: true, ..view(3, &[silent(2), silent(3)]) };
-    halts(&left, "no leader");
-    left.others.values_mut().for_each(|other| other.has_left = true);
-    assert!(decide(&left) == Action::Reform && left.is_in_doubt());
-}
-
-#[test]
-fn a_pinned_cluster_recovers_by_proof_beside_one_that_serves() {
-    let lost = view(2, &[(2, DEAD, SurveyAnswer::Nothing)]);
-    assert_eq!(decide(&View { is_pinned: true, is_other_led: true, ..lost }), Action::Reform);
+fn a_survivor_that_has_promised_another_node_of_a_fleet_halts() {
+    let lost = view(3, &[(2, DEAD, SurveyAnswer::Nothing), (3, DEAD, SurveyAnswer::Nothing)]);
+    halts(&View { is_promised_away: true, is_fleet: true, ..lost }, "may have gone on");
 }
 
 #[test]
 fn the_survivor_first_catches_up_with_a_node_that_must_not_vote() {
     let ahead = (3, Evidence::Unknown, SurveyAnswer::Free { last: at(11) });
     let mut behind = view(2, &[(2, DEAD, SurveyAnswer::Nothing), ahead]);
-    behind.others.get_mut(&node(3)).unwrap().is_probed = true;
+    behind.lost_for = Duration::ZERO;
     halts(&behind, "catches up");
     assert_eq!(decide(&View { lost_for: CATCH_UP_MAX, ..behind }), Action::Collect(vec![node(3)]));
 }

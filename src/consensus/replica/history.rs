@@ -1,0 +1,143 @@
+//! The identity of a cluster's history, and how two histories relate. Pure.
+//!
+//! A history keeps its identity over a full stop. That tells an older copy from one that has
+//! diverged. Invariant: two histories never replace each other.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::{Branch, FormationId};
+
+/// Maximum number of forks that a history remembers.
+const FORKS_MAX: usize = 16;
+
+/// How a lineage began.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Origin {
+    /// It began empty while a seed was silent, so the fleet may have another state.
+    Provisional,
+    /// Its seeds have answered, or it began with a backup.
+    Established,
+    /// It may continue another lineage. Releases up to 0.3.0 begin a new one after each full stop.
+    #[default]
+    #[serde(other)]
+    Unknown,
+}
+
+/// The point where a branch left its parent.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Fork {
+    pub(crate) parent: Branch,
+    /// The last revision of the keyspace that both share.
+    pub(crate) revision: u64,
+}
+
+/// An incarnation and its ancestry.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct History {
+    pub(crate) formation: FormationId,
+    pub(crate) origin: Origin,
+    /// The forks that lead to its branch, oldest first.
+    pub(crate) forks: Vec<Fork>,
+}
+
+impl History {
+    pub(crate) const fn new(formation: FormationId, origin: Origin) -> Self {
+        Self { formation, origin, forks: Vec::new() }
+    }
+
+    /// Returns what this history implies about `formation`.
+    pub(crate) fn moved_to(&self, formation: FormationId) -> Self {
+        if formation.branch() == self.formation.branch() {
+            return Self { formation, ..self.clone() };
+        }
+        let is_related = formation.lineage == self.formation.lineage;
+        Self::new(formation, if is_related { self.origin } else { Origin::Unknown })
+    }
+
+    /// Returns the history of `next`, which begins with this history's state at `revision`.
+    pub(crate) fn continued_as(&self, next: FormationId, revision: u64) -> Self {
+        let (mut history, parent) = (self.moved_to(next), self.formation.branch());
+        if next.follows(self.formation) && next.branch() != parent {
+            let kept = self.forks.iter().rev().take(FORKS_MAX - 1).rev().copied();
+            history.forks = kept.chain([Fork { parent, revision }]).collect();
+        }
+        history
+    }
+
+    pub(crate) fn is_provisional(&self) -> bool {
+        self.origin == Origin::Provisional
+    }
+
+    /// Returns whether `other` is obsolete: this is a later incarnation of its branch, or a backup
+    /// that was restored after it began.
+    pub(crate) fn replaces(&self, other: &Self) -> bool {
+        let (own, other) = (self.formation, other.formation);
+        if own.lineage == other.lineage {
+            return own.branch() == other.branch() && own.outranks(other);
+        }
+        own.is_restored() && own.founded_at() > other.founded_at()
+    }
+
+    /// Returns whether `other` yields to this history when both serve.
+    pub(crate) fn outranks(&self, other: &Self) -> bool {
+        let is_related = self.formation.lineage == other.formation.lineage;
+        if self.replaces(other) || other.replaces(self) {
+            self.replaces(other)
+        } else if !is_related && self.is_provisional() != other.is_provisional() {
+            other.is_provisional()
+        } else {
+            self.formation.outranks(other.formation)
+        }
+    }
+
+    /// Returns the revision after which this history's changes may be carried into `winner`.
+    ///
+    /// Returns `None` if that could revive something that `winner` has deleted.
+    pub(crate) fn diverged_at(&self, winner: &Self) -> Option<u64> {
+        if winner.replaces(self) || winner.formation.branch() == self.formation.branch() {
+            return None;
+        }
+        if winner.formation.lineage != self.formation.lineage {
+            let is_older = self.formation.founded_at() < winner.formation.founded_at();
+            let may_continue =
+                !self.formation.is_some() || is_older && winner.origin == Origin::Unknown;
+            return (self.is_provisional() || !may_continue).then_some(0);
+        }
+        self.path().rev().find_map(|own| {
+            let theirs = winner.path().find(|theirs| theirs.parent == own.parent)?;
+            Some(own.revision.min(theirs.revision))
+        })
+    }
+
+    /// Returns each branch that this history has been on, with the revision at which it left.
+    fn path(&self) -> impl DoubleEndedIterator<Item = Fork> {
+        let current = Fork { parent: self.formation.branch(), revision: u64::MAX };
+        self.forks.iter().copied().chain([current])
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_changes_after_the_last_common_fork_are_carried() {
+        let fork = |from: &History, draw, revision| {
+            from.continued_as(from.formation.branch_off(1, draw << 16), revision)
+        };
+        let trunk = History::new(FormationId::founded(1_000, 1), Origin::Established);
+        let (left, right) = (fork(&trunk, 1_u64, 10), fork(&trunk, 2, 20));
+        let twig = fork(&left, 3, 30);
+        for (one, other, revision) in [(&trunk, &twig, 10), (&right, &twig, 10), (&left, &twig, 30)]
+        {
+            assert_eq!([one.diverged_at(other), other.diverged_at(one)], [Some(revision); 2]);
+        }
+        let restored = History::new(FormationId::restored(2_000, 1), Origin::Established);
+        let restarted = History::new(FormationId::founded(2_000, 1), Origin::Unknown);
+        for winner in [trunk.moved_to(trunk.formation.next(1)), restored.clone(), restarted] {
+            assert_eq!(trunk.diverged_at(&winner), None);
+        }
+        let newcomer = History::new(FormationId::founded(3_000, 1), Origin::Provisional);
+        assert_eq!(newcomer.diverged_at(&restored), Some(0));
+    }
+}

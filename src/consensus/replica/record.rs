@@ -1,0 +1,149 @@
+//! Describes a copy of the state, wherever it is, and orders such copies. Pure.
+//!
+//! Records travel and are stored as JSON. Invariant: if a history went on beyond a record, one of
+//! the record's holders took part, and has a later record.
+
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde::{Deserialize, Serialize};
+
+use super::history::{History, Origin};
+use super::raft::{LogId, Membership};
+use super::state::SessionPeers;
+use crate::ids::{FormationId, NodeId, Placement};
+
+/// What a record stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum Kind {
+    /// The state and the log of a running member, in memory or in its data folder.
+    Log,
+    /// The state in the memory of a node that has left its incarnation.
+    Memory,
+    /// A journal or a saved state that a process has left behind.
+    Stored { generation: u64 },
+    /// No state: a node has seen the history come this far.
+    Trace,
+    /// No state: the only holder was allowed to begin this incarnation.
+    Promise,
+    /// No state: the node has a data folder, so the end of its process proves nothing.
+    Durable,
+}
+
+/// A place in the log of an incarnation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Position {
+    /// The term and the leader of the last entry. Files of releases up to 0.3.0 do not have them.
+    pub(crate) leader: Option<(u64, NodeId)>,
+    pub(crate) index: u64,
+    /// The voters: two sets while they change, and none if they are not known.
+    pub(crate) voters: Vec<BTreeSet<NodeId>>,
+    /// The nodes that may have later entries: the voters, and the learners with a session.
+    pub(crate) holders: Vec<(NodeId, Placement)>,
+}
+
+impl Position {
+    pub(crate) fn new(last: LogId, members: &Membership, sessions: &SessionPeers) -> Self {
+        let is_holder = |node: NodeId| {
+            members.voter_ids().any(|voter| voter == node)
+                || sessions.values().any(|peer| peer.node == node)
+        };
+        let holders = members.nodes().filter(|(node, _)| is_holder(**node));
+        Self {
+            voters: members.get_joint_config().clone(),
+            holders: holders.map(|(node, placement)| (*node, placement.clone())).collect(),
+            ..Self::at(last)
+        }
+    }
+
+    /// Returns a position whose members are not known.
+    pub(crate) fn at(last: LogId) -> Self {
+        let leader = Some((last.leader_id.term, last.leader_id.node_id));
+        Self { leader, index: last.index, ..Self::default() }
+    }
+}
+
+/// A copy of the state, or the knowledge that one exists.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Record {
+    /// The node that made it.
+    pub(crate) node: NodeId,
+    /// Whether that node's process has ended.
+    pub(crate) is_dead: bool,
+    pub(crate) kind: Kind,
+    pub(crate) history: History,
+    pub(crate) position: Position,
+}
+
+impl Record {
+    pub(crate) const fn new(node: NodeId, kind: Kind, history: History, at: Position) -> Self {
+        Self { node, is_dead: false, kind, history, position: at }
+    }
+
+    /// Describes a file of an earlier release. `formation` is `NONE` if the file does not name it.
+    pub(crate) fn legacy(
+        node: NodeId,
+        generation: u64,
+        formation: FormationId,
+        index: u64,
+    ) -> Self {
+        let (history, kind) =
+            (History::new(formation, Origin::Unknown), Kind::Stored { generation });
+        Self::new(node, kind, history, Position { index, ..Position::default() })
+    }
+
+    pub(crate) const fn formation(&self) -> FormationId {
+        self.history.formation
+    }
+
+    pub(crate) const fn has_state(&self) -> bool {
+        matches!(self.kind, Kind::Log | Kind::Memory | Kind::Stored { .. })
+    }
+
+    /// Returns whether it shows how far a history has come.
+    pub(crate) const fn has_position(&self) -> bool {
+        !matches!(self.kind, Kind::Promise | Kind::Durable)
+    }
+
+    pub(crate) const fn is_stored(&self) -> bool {
+        matches!(self.kind, Kind::Stored { .. })
+    }
+
+    /// Orders two copies. The greater one is the one to continue with.
+    pub(crate) fn compare(&self, other: &Self) -> Ordering {
+        let (own, theirs) = (self.formation(), other.formation());
+        let by_index = self.position.index.cmp(&other.position.index);
+        if own.branch() == theirs.branch() {
+            // As in Raft, a later term beats a longer log.
+            let leaders = self.position.leader.zip(other.position.leader);
+            let by_term = leaders.map(|(one, two)| (own.draw, one).cmp(&(theirs.draw, two)));
+            return own.epoch.cmp(&theirs.epoch).then(by_term.unwrap_or(by_index)).then(by_index);
+        }
+        let (higher, lower, by_rank) = match self.history.outranks(&other.history) {
+            true => (&self.history, &other.history, Ordering::Greater),
+            false => (&other.history, &self.history, Ordering::Less),
+        };
+        // Indexes keep growing across forks and restarts, so a continuation has the higher one.
+        let may_continue = own.lineage == theirs.lineage
+            || lower.origin == Origin::Unknown && !higher.replaces(lower)
+            || !higher.formation.is_some() && !lower.is_provisional();
+        if may_continue { by_index.then(by_rank) } else { by_rank }
+    }
+}
+
+/// Returns the newest copy.
+///
+/// [`Record::compare`] is not transitive across branches. So the branches are reduced first, then
+/// the lineages, in an order that is the same on every node.
+pub(crate) fn newest<'a>(records: impl IntoIterator<Item = &'a Record>) -> Option<&'a Record> {
+    let mut lineages: BTreeMap<_, BTreeMap<_, Vec<_>>> = BTreeMap::new();
+    for record in records {
+        let formation = record.formation();
+        let branches = lineages.entry(formation.lineage).or_default();
+        branches.entry(formation.branch()).or_default().push(record);
+    }
+    let order = |one: &&Record, other: &&Record| one.compare(other);
+    let of_branch = |records: Vec<&'a Record>| records.into_iter().max_by(order);
+    let of_lineages = lineages.into_values().map(|it| it.into_values().filter_map(of_branch));
+    of_lineages.filter_map(|branches| branches.max_by(order)).max_by(order)
+}

@@ -1,0 +1,193 @@
+//! The task that asks the living nodes what they have, and acts on the verdict of `decision`.
+//!
+//! Invariant: a fleet that is one cluster with a leader sends no probes, and neither does one that
+//! starts for the first time.
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+use super::decision::{Peer, Verdict, View, Wait, decide};
+use super::formation::Candidate;
+use super::shared::Survival;
+use super::{proof, resume, split};
+use crate::consensus::replica::record::Record;
+use crate::ids::{FormationId, NodeId};
+use crate::time::beat;
+
+/// Interval between rounds on a member.
+const MEMBER_INTERVAL: Duration = Duration::from_millis(500);
+/// Interval between rounds on a node that is in no cluster.
+const OUTSIDER_INTERVAL: Duration = Duration::from_millis(100);
+/// Pause for each node that a round has asked. It bounds the rate of probes in a large fleet.
+const PAUSE_PER_PROBE: Duration = Duration::from_millis(20);
+
+/// What the node knows from its seeds and from gossip.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Surroundings {
+    /// Whether each seed has answered, or has long been silent.
+    pub(crate) is_settled: bool,
+    pub(crate) silent_seeds: Vec<SocketAddr>,
+    /// The nodes without a cluster whose machines remember one, with the index that they gossip.
+    pub(crate) stored: BTreeMap<NodeId, u64>,
+    pub(crate) keep_state: Duration,
+    /// How long earlier processes of this machine have waited.
+    pub(crate) waited: Duration,
+    pub(crate) may_bootstrap: bool,
+}
+
+/// The state of the task.
+#[derive(Debug, Default)]
+pub(crate) struct Census {
+    pub(crate) surroundings: Mutex<Surroundings>,
+    /// The last verdict, and since when it has stood.
+    verdict: Mutex<Option<(Verdict, Instant)>>,
+    /// Since when this node has had no leader.
+    unled_since: Mutex<Option<Instant>>,
+    /// The state that this node had when it last left an incarnation.
+    pub(super) left: Mutex<Option<Record>>,
+    /// Set when this node has continued with a state that may be old.
+    pub(crate) warning: Mutex<Option<String>>,
+}
+
+impl Census {
+    pub(crate) fn verdict(&self) -> Option<Verdict> {
+        self.verdict.lock().as_ref().map(|(verdict, _)| verdict.clone())
+    }
+
+    pub(super) fn forget(&self) {
+        *self.verdict.lock() = None;
+    }
+
+    /// Returns what this node waits for.
+    pub(crate) fn wait(&self) -> Option<Wait> {
+        if let Verdict::Wait(wait) = self.verdict()? { Some(wait) } else { None }
+    }
+
+    /// Returns whether `founder` may begin a new lineage. Release 0.3.0 does that with a stored copy.
+    pub(crate) fn allows_bootstrap(&self, founder: NodeId) -> bool {
+        match self.verdict() {
+            Some(Verdict::Wait(Wait::Owner { node, .. })) => node == founder,
+            Some(Verdict::Wait(_) | Verdict::Resume(_)) => false,
+            Some(Verdict::Serve | Verdict::Join(_) | Verdict::Bootstrap) | None => true,
+        }
+    }
+
+    /// Returns for how long this node has had no leader.
+    pub(super) fn unled_for(&self, is_led: bool) -> Duration {
+        let mut since = self.unled_since.lock();
+        *since = (!is_led).then(|| since.unwrap_or_else(Instant::now));
+        since.map_or(Duration::ZERO, |since| since.elapsed())
+    }
+
+    /// Stores a verdict, and returns for how long it has stood.
+    fn note(&self, verdict: &Verdict) -> Duration {
+        let mut last = self.verdict.lock();
+        last.take_if(|(last, _)| last != verdict);
+        last.get_or_insert_with(|| (verdict.clone(), Instant::now())).1.elapsed()
+    }
+}
+
+/// Runs until the node is dropped.
+pub(crate) async fn run(shared: Arc<Survival>) {
+    loop {
+        let is_member = shared.replica.is_member();
+        beat::next(if is_member { MEMBER_INTERVAL } else { OUTSIDER_INTERVAL }).await;
+        let Some(targets) = targets(&shared) else {
+            shared.census.forget();
+            continue;
+        };
+        let view = take(&shared, &targets).await;
+        let verdict = decide(&view);
+        let age = shared.census.note(&verdict);
+        match verdict {
+            Verdict::Join(cluster) => split::join(&shared, &view, &cluster, age).await,
+            Verdict::Resume(plan) => resume::attempt(&shared, view, &plan, age).await,
+            Verdict::Serve | Verdict::Wait(_) | Verdict::Bootstrap => {}
+        }
+        let count = u32::try_from(targets.len()).unwrap_or(u32::MAX);
+        tokio::time::sleep(PAUSE_PER_PROBE.saturating_mul(count)).await;
+    }
+}
+
+/// Returns the nodes to ask, or `None` if there is nothing to decide.
+fn targets(shared: &Survival) -> Option<Vec<Candidate>> {
+    let (replica, is_led) = (&shared.replica, shared.has_leader());
+    let (own, unled) = (replica.links.history(), shared.census.unled_for(is_led));
+    let living = || shared.living.lock().clone();
+    if is_led {
+        shared.promises.settle(replica);
+        let is_rival = |other: &&Candidate| match other.formation {
+            Some(its) => its != own.formation && !own.formation.succeeds(its),
+            None => own.is_provisional(),
+        };
+        let rivals: Vec<_> = shared.living.lock().iter().filter(is_rival).cloned().collect();
+        return (!rivals.is_empty()).then_some(rivals);
+    }
+    if replica.is_formed() {
+        // An ordinary election is over by then.
+        return (unled >= MEMBER_INTERVAL).then(living);
+    }
+    let is_remembered = replica.state.awaited_snapshot().is_some()
+        || !shared.machine_records().is_empty()
+        || !shared.census.surroundings.lock().stored.is_empty();
+    Some(if is_remembered { living() } else { Vec::new() })
+}
+
+/// Asks `targets`, and returns the view.
+pub(crate) async fn take(shared: &Survival, targets: &[Candidate]) -> View {
+    let (replica, suspects) = (&shared.replica, proof::suspects(shared));
+    let ask = async |other: &Candidate| {
+        let (node, placement) = (other.node, other.placement.clone());
+        let report = shared.probe((node, &placement), &suspects).await?;
+        shared.complete(Peer { node, placement, report }, None).await
+    };
+    let others: Vec<_> = join_all(targets.iter().map(ask)).await.into_iter().flatten().collect();
+    let own = shared.own_peer(&suspects).await;
+    let dead = shared.proofs.learn(replica, &suspects, others.iter().chain([&own]));
+    let surroundings = shared.census.surroundings.lock().clone();
+    let (is_member, waited) = (replica.is_member(), shared.census.unled_for(shared.has_leader()));
+    // A member does not count the time in which it was stalled.
+    let silence = if is_member { shared.loss.silence_so_far() } else { waited };
+    let living = shared.living.lock().iter().map(|other| other.node).collect();
+    let is_late = |it: &&Candidate| {
+        surroundings.stored.contains_key(&it.node) && others.iter().all(|peer| peer.node != it.node)
+    };
+    let late = targets.iter().filter(is_late).map(|it| it.placement.clone()).collect();
+    View {
+        own,
+        others,
+        living,
+        dead,
+        sessions: shared.requests.members().into_iter().filter(|_| is_member).collect(),
+        silent_seeds: surroundings.silent_seeds,
+        late,
+        is_expired: waited.saturating_add(surroundings.waited) >= surroundings.keep_state,
+        is_forced: replica.own.conduct.continue_after.is_some_and(|after| silence >= after),
+    }
+}
+
+impl Survival {
+    /// Returns the records that other processes have on this machine.
+    pub(crate) fn machine_records(&self) -> Vec<Record> {
+        let mut records =
+            self.replica.state.recorder.get().map_or_else(Vec::new, |it| it.records());
+        records.retain(Record::has_position);
+        records
+    }
+
+    /// Returns whether a node without a cluster may enter that of `member`.
+    pub(super) fn may_join(&self, member: &Candidate, formation: FormationId) -> bool {
+        let is_covered =
+            |it: &Record| it.formation() == formation || formation.succeeds(it.formation());
+        // Release 0.2.0 answers no probe, and never yields.
+        self.replica.links.peers.traits(member.node).is_none()
+            || matches!(self.census.verdict(), Some(Verdict::Join(it)) if it.formation == formation)
+            || self.machine_records().iter().all(is_covered)
+    }
+}

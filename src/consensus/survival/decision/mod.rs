@@ -1,0 +1,308 @@
+//! Decides whether a node serves, waits, joins a cluster, or continues from a copy. Pure.
+//!
+//! `census` gathers the view and acts on the verdict. docs/design/fleets.md explains the rule.
+//! Invariant: a history continues on its branch only from its newest copy, and only when every
+//! machine that may have a newer one has answered.
+
+#[cfg(test)]
+mod tests;
+mod wait;
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::SocketAddr;
+
+pub(crate) use self::wait::Wait;
+use super::probe::{Report, is_one_machine};
+use crate::consensus::replica::history::{History, Origin};
+use crate::consensus::replica::record::{Kind, Record, newest};
+use crate::ids::{NodeId, Placement};
+
+/// A node that has answered.
+#[derive(Clone, Debug)]
+pub(crate) struct Peer {
+    pub(crate) node: NodeId,
+    pub(crate) placement: Placement,
+    pub(crate) report: Report,
+}
+
+/// Everything that the decision depends on.
+#[derive(Clone, Debug)]
+pub(crate) struct View {
+    pub(crate) own: Peer,
+    pub(crate) others: Vec<Peer>,
+    /// The nodes that gossip shows alive.
+    pub(crate) living: BTreeSet<NodeId>,
+    /// The nodes that kept their state in memory, and are proven dead.
+    pub(crate) dead: BTreeSet<NodeId>,
+    /// The nodes with a session, if this node is a member.
+    pub(crate) sessions: Vec<(NodeId, Placement)>,
+    /// The living nodes that remember a cluster, and have not answered in time.
+    pub(crate) late: Vec<Placement>,
+    pub(crate) silent_seeds: Vec<SocketAddr>,
+    /// Whether this node has waited for `keep_state`.
+    pub(crate) is_expired: bool,
+    /// Whether the operator has allowed it to continue without proof.
+    pub(crate) is_forced: bool,
+}
+
+/// What a node does next.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// Stay with the current leader.
+    Serve,
+    Wait(Wait),
+    /// Join this cluster, which has a leader.
+    Join(History),
+    /// Begin the next incarnation on this node.
+    Resume(Box<Plan>),
+    /// No copy exists. An empty cluster may begin.
+    Bootstrap,
+}
+
+/// How a history continues.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Plan {
+    pub(crate) copy: Record,
+    /// The highest epoch that may have begun.
+    pub(crate) epoch: u64,
+    /// Whether the history may have gone on elsewhere.
+    pub(crate) is_branch: bool,
+}
+
+pub(crate) fn decide(view: &View) -> Verdict {
+    if view.own.report.leader.is_some() {
+        return decide_with_leader(view);
+    }
+    let serving = view.serving();
+    if serving.is_none() && !view.late.is_empty() && !view.is_expired && !view.is_forced {
+        return Verdict::Wait(Wait::Machines { missing: view.late.clone(), is_running: false });
+    }
+    let mut records: Vec<_> = view.records().filter(|it| view.may_enter(&it.history)).collect();
+    // A lineage of which no state is left gives way to the next one.
+    while let Some(top) = newest(records.iter().copied().filter(|it| it.has_position())) {
+        let lineage = top.formation().lineage;
+        let related: Vec<_> =
+            records.extract_if(.., |it| it.formation().lineage == lineage).collect();
+        let is_wanted = |copy: &Record| serving.is_none_or(|cluster| view.beats(copy, cluster));
+        if !is_wanted(top) {
+            continue;
+        }
+        let copies = view.peers().filter(|it| it.report.leader.is_none()).flat_map(Peer::copies);
+        let copy = newest(copies.filter(|it| it.formation().lineage == lineage && is_wanted(it)));
+        if let Some(verdict) = decide_for_lineage(view, &related, top, copy) {
+            return verdict;
+        }
+    }
+    serving.map_or(Verdict::Bootstrap, |cluster| Verdict::Join(cluster.history()))
+}
+
+fn decide_with_leader(view: &View) -> Verdict {
+    let (own, history) = (&view.own.report, view.own.report.history());
+    if let Some(other) = view.serving().filter(|other| prevails(other, own)) {
+        return Verdict::Join(other.history());
+    }
+    let has_better = |peer: &&Peer| {
+        peer.report.formation != own.formation && peer.copies().any(|it| view.beats(it, own))
+    };
+    match view.others.iter().find(has_better) {
+        Some(peer) if history.is_provisional() => {
+            Verdict::Wait(Wait::Outranked(peer.placement.clone()))
+        }
+        Some(_) | None => Verdict::Serve,
+    }
+}
+
+/// Returns whether `other` yields to `one`, when both have a leader.
+fn prevails(one: &Report, other: &Report) -> bool {
+    let (first, second) = (one.history(), other.history());
+    let is_replaced = first.replaces(&second) || second.replaces(&first);
+    if one.formation == other.formation {
+        false
+    } else if !is_replaced && (one.is_pinned || other.is_pinned) {
+        !other.is_pinned
+    } else {
+        first.outranks(&second)
+    }
+}
+
+/// Decides how a lineage continues. `top` is its newest record, and `copy` its newest state.
+/// Returns `None` if no state of it is left.
+fn decide_for_lineage(
+    view: &View,
+    records: &[&Record],
+    top: &Record,
+    copy: Option<&Record>,
+) -> Option<Verdict> {
+    let base = copy.unwrap_or(top);
+    if view.can_elect(base) {
+        return Some(Verdict::Wait(Wait::Election));
+    }
+    let leads: Vec<_> = records.iter().copied().filter(|it| view.leads_beyond(it, base)).collect();
+    let mut missing = BTreeMap::new();
+    for lead in &leads {
+        let holders = lead.position.holders.iter();
+        missing.extend(holders.filter(|it| !view.accounts_for(it, lead.kind)).cloned());
+    }
+    // Where copies or records were destroyed, any other node may have the newest state.
+    let is_in_doubt = top.compare(base).is_gt() || is_forgotten(&leads, records);
+    if is_in_doubt && missing.is_empty() {
+        missing
+            .extend(view.sessions.iter().filter(|it| !view.accounts_for(it, Kind::Log)).cloned());
+    }
+    let is_running = records.iter().any(|it| it.kind == Kind::Log);
+    let wait = if !missing.is_empty() {
+        Some(Wait::Machines { missing: missing.into_values().collect(), is_running })
+    } else if is_in_doubt && !view.is_expired && !view.silent_seeds.is_empty() {
+        Some(Wait::Seeds(view.silent_seeds.clone()))
+    } else {
+        None
+    };
+    let is_branch = is_in_doubt || wait.is_some();
+    if is_branch && view.own.report.is_pinned {
+        return Some(Verdict::Wait(wait.unwrap_or(Wait::Operator)));
+    }
+    if let Some(wait) = wait.filter(|_| !view.is_forced && (is_running || !view.is_expired)) {
+        return Some(Verdict::Wait(wait));
+    }
+    let (owner, copy) = view.owner_of(copy?)?;
+    let may_lead =
+        |it: &Peer| if is_running { it.report.may_vote } else { it.report.may_bootstrap };
+    Some(if !view.peers().any(may_lead) {
+        Verdict::Wait(Wait::Voter)
+    } else if owner.node != view.own.node {
+        let (node, placement) = (owner.node, owner.placement.clone());
+        Verdict::Wait(Wait::Owner { node, placement, is_stored: copy.is_stored() })
+    } else {
+        let epoch = leads.iter().map(|it| it.formation().epoch).max().unwrap_or_default();
+        Verdict::Resume(Box::new(Plan { copy: copy.clone(), epoch, is_branch }))
+    })
+}
+
+/// Returns whether half of the voters of some lead have left no record. Nothing then says where the
+/// votes went.
+fn is_forgotten(leads: &[&Record], records: &[&Record]) -> bool {
+    let is_lost = |lead: &Record, voters: &BTreeSet<NodeId>| {
+        let counts = |it: &Record| {
+            lead.kind == Kind::Promise
+                || it.has_position() && it.formation().branch() == lead.formation().branch()
+        };
+        let is_known = |node: &&NodeId| records.iter().any(|it| it.node == **node && counts(it));
+        voters.iter().filter(is_known).count() <= voters.len() / 2
+    };
+    // In the files of release 0.3.0, a journal names no voters, nor does the state of the last node.
+    leads.iter().all(|it| it.position.voters.is_empty() && it.formation().is_some())
+        || leads.iter().any(|lead| lead.position.voters.iter().any(|it| is_lost(lead, it)))
+}
+
+impl Peer {
+    fn records(&self) -> impl Iterator<Item = &Record> {
+        self.report.records.iter()
+    }
+
+    fn copies(&self) -> impl Iterator<Item = &Record> {
+        self.records().filter(|it| it.has_state())
+    }
+}
+
+impl View {
+    pub(crate) fn peers(&self) -> impl Iterator<Item = &Peer> {
+        self.others.iter().chain([&self.own])
+    }
+
+    pub(crate) fn records(&self) -> impl Iterator<Item = &Record> {
+        self.peers().flat_map(Peer::records)
+    }
+
+    fn answers(&self, node: NodeId) -> bool {
+        self.peers().any(|it| it.node == node)
+    }
+
+    /// Returns whether this node may go to `history`. A pinned node leaves only an obsolete branch.
+    fn may_enter(&self, history: &History) -> bool {
+        let own = self.own.report.history();
+        !self.own.report.is_pinned
+            || history.formation.branch() == own.formation.branch()
+            || history.replaces(&own)
+    }
+
+    /// Returns the best cluster that has a leader, as one of its members reports it.
+    fn serving(&self) -> Option<&Report> {
+        let reports = self.others.iter().map(|it| &it.report);
+        let led = reports.filter(|it| it.leader.is_some() && self.may_enter(&it.history()));
+        led.reduce(|best, it| if prevails(it, best) { it } else { best })
+    }
+
+    /// Returns whether a cluster with a leader has to yield to a copy without one.
+    fn beats(&self, copy: &Record, cluster: &Report) -> bool {
+        let history = cluster.history();
+        let may_yield = match history.origin {
+            Origin::Provisional => true,
+            Origin::Established => !cluster.is_pinned && !self.is_expired,
+            Origin::Unknown => false,
+        };
+        let is_related = copy.formation().lineage == history.formation.lineage;
+        copy.history.replaces(&history)
+            || may_yield && !is_related && copy.history.outranks(&history)
+    }
+
+    /// Returns whether enough members of the incarnation of `copy` run to elect a leader.
+    fn can_elect(&self, copy: &Record) -> bool {
+        let is_log = |it: &&Record| {
+            let (own, other) = (it.formation(), copy.formation());
+            it.kind == Kind::Log && own.branch() == other.branch() && own.epoch == other.epoch
+        };
+        let logs: Vec<_> = self.records().filter(is_log).collect();
+        let last = newest(logs.iter().copied().filter(|it| !it.position.voters.is_empty()));
+        let Some(last) = last else { return false };
+        let runs = |node: &&NodeId| {
+            logs.iter().any(|it| it.node == **node && it.formation() == last.formation())
+                || self
+                    .peers()
+                    .any(|it| it.node == **node && it.report.entering == Some(last.formation()))
+        };
+        last.position.voters.iter().all(|set| set.iter().filter(runs).count() > set.len() / 2)
+    }
+
+    /// Returns whether the holders of `record` may have more than `base`.
+    fn leads_beyond(&self, record: &Record, base: &Record) -> bool {
+        let is_later = record.formation().epoch > base.formation().epoch;
+        if record.kind == Kind::Promise {
+            // A holder that answers says itself what came of the promise.
+            return is_later && !record.position.holders.iter().all(|(it, _)| self.answers(*it));
+        }
+        // A copy of an earlier release names no holders, so older records stand in.
+        is_later || record.compare(base).is_ge() || base.position.voters.is_empty()
+    }
+
+    /// Returns whether a holder answers, or has ended on a machine that answers for it. `kind` is
+    /// that of the record which names it.
+    fn accounts_for(&self, (node, placement): &(NodeId, Placement), kind: Kind) -> bool {
+        if self.answers(*node) {
+            return true;
+        }
+        if self.records().any(|it| it.node == *node && it.kind == Kind::Durable) {
+            return false;
+        }
+        if let Some(is_dead) =
+            self.records().filter(|it| it.node == *node).map(|it| it.is_dead).min()
+        {
+            return is_dead;
+        }
+        let is_back = self.peers().any(|it| is_one_machine(&it.placement, placement));
+        if self.dead.contains(node) {
+            return is_back || !self.own.report.keeps_journals;
+        }
+        // After a full stop, nobody knows the boot that the holder ran in.
+        is_back && kind != Kind::Log && !self.living.contains(node)
+    }
+
+    /// Chooses among the nodes that have `copy`, or an equal one.
+    fn owner_of(&self, copy: &Record) -> Option<(&Peer, &Record)> {
+        let peers = self.peers().filter(|it| it.report.leader.is_none());
+        let copies = peers.flat_map(|peer| peer.copies().map(move |it| (peer, it)));
+        copies.filter(|(_, it)| it.compare(copy).is_eq()).max_by_key(|(peer, it)| {
+            (peer.report.may_vote, it.kind == Kind::Log, peer.report.is_current, Reverse(peer.node))
+        })
+    }
+}

@@ -1,0 +1,79 @@
+//! The reasons for which a node waits, and their texts for the operator.
+//!
+//! Invariant: a text advises `quorate recover` only if no node in reach can get a majority.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::net::SocketAddr;
+
+use crate::ids::{NodeId, Placement};
+
+/// Maximum number of machines that a text names.
+const NAMED_MAX: usize = 5;
+const RECOVER: &str = "If they are gone for good, run `quorate recover`";
+
+/// Why a node does not serve.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Wait {
+    /// Enough voters run to elect a leader.
+    Election,
+    /// These nodes may have a newer copy. `is_running` if members of the cluster are left.
+    Machines { missing: Vec<Placement>, is_running: bool },
+    /// Nothing says who has the newest copy, and these seeds are silent.
+    Seeds(Vec<SocketAddr>),
+    /// Another node has the newest copy.
+    Owner { node: NodeId, placement: Placement, is_stored: bool },
+    /// No node in reach may lead.
+    Voter,
+    /// A pinned cluster would have to branch.
+    Operator,
+    /// This cluster is provisional, and that node has the fleet's state.
+    Outranked(Placement),
+}
+
+fn machine(placement: &Placement) -> String {
+    match placement.host.as_str() {
+        "" => placement.address.to_string(),
+        host => format!("{host} ({})", placement.address),
+    }
+}
+
+fn list(names: impl Iterator<Item = String>) -> String {
+    let names: BTreeSet<_> = names.collect();
+    let more = (names.len() > NAMED_MAX).then(|| format!("{} more", names.len() - NAMED_MAX));
+    names.into_iter().take(NAMED_MAX).chain(more).collect::<Vec<_>>().join(", ")
+}
+
+impl fmt::Display for Wait {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (names, is_running) = match self {
+            Self::Machines { missing, is_running } => {
+                (list(missing.iter().map(machine)), *is_running)
+            }
+            Self::Seeds(seeds) => (list(seeds.iter().map(ToString::to_string)), false),
+            Self::Election => return f.write_str("most voters answer, and are electing a leader"),
+            Self::Owner { placement, .. } => {
+                return write!(f, "waiting for {}, which has the newest state", machine(placement));
+            }
+            Self::Voter => {
+                return f.write_str("no node may vote or bootstrap: start a node that may");
+            }
+            Self::Operator => return write!(f, "most voters have lost their state. {RECOVER}"),
+            Self::Outranked(placement) => {
+                let owner = machine(placement);
+                return write!(
+                    f,
+                    "this cluster began empty, and {owner} has the fleet's state; see what that node waits for"
+                );
+            }
+        };
+        let end = match is_running {
+            true => "with lost_majority=continue, survivors go on by themselves",
+            false => "the wait also ends after keep_state",
+        };
+        write!(
+            f,
+            "waiting for {names}, which may have a newer state: start the processes there, or mend the network. {RECOVER}; {end}"
+        )
+    }
+}

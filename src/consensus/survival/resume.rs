@@ -1,0 +1,245 @@
+//! Continues a history from its newest copy, after a full stop or the loss of a majority.
+//!
+//! The node that has the copy asks every other node for a promise, and decides again on the answers.
+//! Invariant: a node that has promised names the founder in each later report. So a second founder
+//! needs the promise of the first, which gives none while it resumes.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use parking_lot::Mutex;
+
+use super::decision::{Peer, Plan, Verdict, View, decide};
+use super::rebase::Basis;
+use super::reform::reformed_here;
+use super::shared::Survival;
+use super::{probe, recovery};
+use crate::consensus::error::Error;
+use crate::consensus::replica::engine::Phase;
+use crate::consensus::replica::history::{History, Origin};
+use crate::consensus::replica::record::{Kind, Position, Record};
+use crate::consensus::replica::shared::Replica;
+use crate::consensus::replica::wire::{Answer, Call};
+use crate::host::Evidence;
+use crate::ids::{FormationId, NodeId, Placement};
+use crate::keyspace::Keyspace;
+
+/// How long a verdict must stand before a branch begins. Restarted processes find other nodes
+/// meanwhile.
+const BRANCH_DELAY: Duration = Duration::from_secs(2);
+/// Interval between attempts to read a damaged copy.
+pub(super) const READ_INTERVAL: Duration = Duration::from_secs(2);
+/// Maximum number of founders that a node remembers.
+const PROMISES_MAX: usize = 64;
+
+/// The founders that this node has allowed to begin an incarnation.
+#[derive(Debug, Default)]
+pub(crate) struct Promises {
+    given: Mutex<Vec<Record>>,
+    /// Held while this node begins an incarnation itself.
+    pub(super) founding: tokio::sync::Mutex<()>,
+}
+
+impl Promises {
+    pub(super) fn all(&self) -> Vec<Record> {
+        self.given.lock().clone()
+    }
+
+    pub(super) fn give(&self, replica: &Replica, founder: (NodeId, Placement), next: FormationId) {
+        let promise = promise_record(replica.node, founder, next);
+        let mut given = self.given.lock();
+        given.retain(|it| it.position != promise.position);
+        given.insert(0, promise);
+        given.truncate(PROMISES_MAX);
+        replica.state.record(|recorder| recorder.promised(&given));
+    }
+
+    /// Forgets the promises within this node's lineage, which has a leader again.
+    pub(super) fn settle(&self, replica: &Replica) {
+        let (mut given, lineage) = (self.given.lock(), replica.links.formation().lineage);
+        let is_settled = |it: &mut Record| it.formation().lineage == lineage;
+        if !replica.yield_promise.is_bound() && given.extract_if(.., is_settled).count() > 0 {
+            replica.state.record(|recorder| recorder.promised(&given));
+        }
+    }
+}
+
+pub(super) fn promise_record(
+    by: NodeId,
+    founder: (NodeId, Placement),
+    next: FormationId,
+) -> Record {
+    let voters = vec![BTreeSet::from([founder.0])];
+    let position = Position { voters, holders: vec![founder], ..Position::default() };
+    Record::new(by, Kind::Promise, History::new(next, Origin::Unknown), position)
+}
+
+/// Answers a founder that wants to continue `from` as `next`.
+pub(crate) async fn answer(
+    shared: &Survival,
+    founder: (NodeId, Placement),
+    from: FormationId,
+    next: FormationId,
+) -> Answer {
+    let founding = shared.promises.founding.try_lock();
+    if founding.is_err() || !promise(shared, founder, from, next) {
+        return Answer::Refused { reason: "another node continues".to_owned() };
+    }
+    drop(founding);
+    shared.answer_probe(&[], None).await
+}
+
+fn promise(
+    shared: &Survival,
+    founder: (NodeId, Placement),
+    from: FormationId,
+    next: FormationId,
+) -> bool {
+    let (replica, own) = (&shared.replica, shared.replica.links.formation());
+    // A member of the same branch stops voting, and drops its older state when `next` begins.
+    if replica.is_member() && own.branch() == from.branch() && !shared.has_leader() {
+        if replica.yield_promise.promise(&replica.links.host, founder.0, next).is_err() {
+            return false;
+        }
+        shared.loss.promise_away();
+    }
+    shared.promises.give(replica, founder, next);
+    true
+}
+
+/// Answers a survivor of release 0.3.0 that has the promises of all, and has found the newest
+/// journal on this machine. It asks again until `next` has begun.
+pub(crate) fn succeed(shared: &Arc<Survival>, next: FormationId) -> Answer {
+    let (shared, before) = (Arc::clone(shared), shared.replica.links.formation());
+    tokio::spawn(async move {
+        if let Ok(_founding) = shared.promises.founding.try_lock()
+            && next.follows(before)
+            && !shared.has_leader()
+        {
+            let origin = "the majority was proven dead, and had left a journal here";
+            recovery::continue_as(&shared, before, next, origin.to_owned()).await;
+        }
+    });
+    Answer::Done
+}
+
+/// Carries out a plan that has stood for `age`, if its time has come.
+pub(super) async fn attempt(shared: &Arc<Survival>, view: View, plan: &Plan, age: Duration) {
+    let replica = &shared.replica;
+    let is_remote = |node: &NodeId| replica.links.host.evidence(*node) == Evidence::Unknown;
+    // The processes of one machine never split by themselves.
+    let may_branch = replica.own.conduct.is_fleet
+        || !replica.is_member()
+        || replica.voters().iter().any(is_remote);
+    let is_due = !plan.is_branch || view.is_forced || may_branch && age >= BRANCH_DELAY;
+    let is_settled =
+        replica.is_member() || !replica.is_formed() && shared.census.surroundings.lock().is_settled;
+    if !is_due || !is_settled || replica.state.pending.is_retired() {
+        return;
+    }
+    let before = FormationId { epoch: plan.epoch, ..plan.copy.formation() };
+    let (next, origin) = if plan.is_branch {
+        let origin = match view.is_forced {
+            true => "no majority was heard, and lost_majority is continue",
+            false => "most voters were proven dead or stayed away, and may have had a newer state",
+        };
+        (before.branch_off(view.peers().count(), replica.draw()), origin)
+    } else {
+        (
+            before.next(replica.draw()),
+            "the voters were proven dead, and this node had the newest state",
+        )
+    };
+    let may_be_old = plan.is_branch && plan.copy.is_stored() && !view.is_forced;
+    match resume(shared, view, plan, next, origin).await {
+        Ok(true) => {
+            let text = "the fleet continues with the newest copy in reach; a machine that has lost its folder or stays away may have had later writes";
+            let is_known = plan.copy.position.leader.is_some();
+            *shared.census.warning.lock() = (may_be_old && is_known).then(|| text.to_owned());
+        }
+        // Two founders that have refused each other must not meet again at once.
+        Ok(false) => tokio::time::sleep(Duration::from_millis(replica.draw() % 1_000)).await,
+        Err(error) if replica.is_member() => {
+            tracing::error!(%error, "cannot continue with the newest state");
+            tokio::time::sleep(READ_INTERVAL).await;
+        }
+        Err(error) => drop(replica.engines.phase.send_replace(Phase::Failed(error.to_string()))),
+    }
+}
+
+/// Gathers the promises, and begins `next`. Returns `false` if the answers no longer support the
+/// plan.
+pub(super) async fn resume(
+    shared: &Arc<Survival>,
+    mut view: View,
+    plan: &Plan,
+    mut next: FormationId,
+    origin: &str,
+) -> Result<bool, Error> {
+    let (replica, from) = (&shared.replica, plan.copy.formation());
+    let _founding = shared.promises.founding.lock().await;
+    if !from.is_some() {
+        // The file names no history. It is older than a cluster that began while it lay there.
+        let age = shared.census.surroundings.lock().keep_state;
+        let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        next = FormationId::founded(
+            replica.clock.now().as_millis().saturating_sub(age),
+            replica.draw(),
+        );
+    }
+    let (before, founder) = (replica.links.formation(), (replica.node, replica.placement.clone()));
+    let basis = basis(shared, &view, &plan.copy).await?;
+    if !promise(shared, founder.clone(), from, next) {
+        return Ok(false);
+    }
+    let call = Call::Resume { founder, from, next };
+    let ask = async |mut other: Peer| {
+        if other.report.is_legacy() {
+            let follows = other.report.formation.is_some_and(|it| it.branch() == from.branch());
+            return shared.complete(other, follows.then_some(next)).await;
+        }
+        let peer = replica.links.peer(other.node, &other.placement);
+        let answer = replica.links.call_unformed(&peer, &call, probe::ANSWER_MAX).await;
+        other.report = probe::read(answer.ok()?)?;
+        Some(other)
+    };
+    let answers = join_all(std::mem::take(&mut view.others).into_iter().map(ask)).await;
+    let Some(others) = answers.into_iter().collect() else { return Ok(false) };
+    let view = View { others, own: shared.own_peer(&[]).await, ..view };
+    if !matches!(decide(&view), Verdict::Resume(again) if *again == *plan) {
+        return Ok(false);
+    }
+    let index = plan.copy.position.index;
+    if plan.is_branch || replica.is_member() {
+        tracing::warn!(%from, %next, index, reason = origin, "forming the cluster anew from this node");
+    } else {
+        tracing::info!(%from, %next, index, "continuing with the state that this machine has kept");
+    }
+    let is_done = shared.rebase(before, basis, next).await?;
+    if is_done {
+        reformed_here(shared, next, origin.to_owned());
+    }
+    Ok(is_done)
+}
+
+async fn basis(shared: &Survival, view: &View, copy: &Record) -> Result<Basis, Error> {
+    if copy.kind == Kind::Log {
+        return Ok(Basis::Own);
+    }
+    let mut keyspace = load(shared, copy).await?;
+    if !keyspace.sessions().values().any(|it| view.peers().any(|peer| peer.node == it.node)) {
+        keyspace.end_all_sessions();
+    }
+    Ok(Basis::Given(Box::new((copy.clone(), keyspace))))
+}
+
+/// Returns the state of a copy that is on this node or on its machine.
+pub(crate) async fn load(shared: &Survival, copy: &Record) -> Result<Keyspace, Error> {
+    let state = &shared.replica.state;
+    match state.recorder.get().filter(|_| copy.is_stored()) {
+        Some(recorder) => recorder.load(copy, state.limits()).await.map_err(Error::Fatal),
+        None => Ok(state.with(Keyspace::fork)),
+    }
+}

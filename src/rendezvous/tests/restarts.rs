@@ -1,0 +1,227 @@
+//! Machines with real folders on a simulated network: how a wait ends, and what fences a state.
+//!
+//! The simulator tries the orders of stops and starts.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use super::*;
+use crate::host::MemoryHost;
+use crate::membership::Resolver;
+use crate::node::Parts;
+use crate::node::status::State;
+use crate::storage::{SimDisk, Survival};
+use crate::time::{Clock, Timestamp};
+use crate::transport::{MemoryNetwork, Socket};
+
+const LIST: &str = "10.0.0.1,10.0.0.2";
+
+struct Fleet {
+    outer: TempDir,
+    url: Url,
+    network: MemoryNetwork,
+    clock: Clock,
+    locks: [MemoryHost; 2],
+    disks: [Option<SimDisk>; 2],
+    restore: Option<PathBuf>,
+    starts: u8,
+}
+
+fn address(machine: u8) -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, machine + 1], Url::PORT))
+}
+
+impl Fleet {
+    fn new(hosts: &str) -> Self {
+        Self {
+            outer: tempfile::tempdir().unwrap(),
+            url: format!("quorate://{}@{hosts}", "5e".repeat(32)).parse().unwrap(),
+            network: MemoryNetwork::new(1),
+            clock: Clock::simulated(Timestamp::from_millis(1_700_000_000_000)),
+            locks: [1, 2].map(MemoryHost::booted),
+            disks: [None, None],
+            restore: None,
+            starts: 0,
+        }
+    }
+
+    async fn start(&mut self, machine: u8) -> Node {
+        let (mut config, name) = (Config::default(), format!("machine-{machine}"));
+        (config.node.listen, config.node.host) = (address(machine), Some(name.clone()));
+        config.node.restore = self.restore.take();
+        config.node.resolver = Some(Resolver::new(|seed: &str| {
+            seed.parse().map_or_else(|_| vec![address(0), address(1)], |it| vec![it])
+        }));
+        self.starts += 1;
+        self.network.remove(address(machine));
+        let disk = &mut self.disks[usize::from(machine)];
+        *disk = disk.as_ref().map(|it| it.power_cut(Survival::Everything));
+        let parts = Parts {
+            socket: Socket::Simulated(self.network.socket(address(machine))),
+            clock: self.clock.clone(),
+            rng_seed: [self.starts; 32],
+            locks: Place::Memory(self.locks[usize::from(machine)].clone()),
+            disk: disk.clone().map(|it| Arc::new(it) as _),
+            witness: None,
+        };
+        assemble_in_fleet(&self.outer.path().join(name), &self.url, config, parts).await.unwrap()
+    }
+
+    async fn stop(&self, node: &Node) {
+        node.leave().await;
+        self.network.remove(node.address());
+    }
+
+    /// Stops machine 0 with the key `early`, and then machine 1 with `late` too. Returns the path of
+    /// a backup from before both.
+    async fn run_and_stop(&mut self) -> PathBuf {
+        let (first, last) = (self.start(0).await, self.start(1).await);
+        serve(&[&first, &last]).await;
+        set(&first, "backed-up").await;
+        let (mut pieces, mut bytes) = (first.backup().await.unwrap(), Vec::new());
+        while let Some(piece) = pieces.recv().await {
+            bytes.extend(piece);
+        }
+        set(&first, "early").await;
+        self.stop(&first).await;
+        set(&last, "late").await;
+        self.stop(&last).await;
+        let path = self.outer.path().join("backup");
+        std::fs::write(&path, bytes).unwrap();
+        path
+    }
+}
+
+async fn wait(what: &str, holds: impl Fn() -> bool) {
+    let poll = async {
+        while !holds() {
+            sleep(Duration::from_millis(100)).await;
+        }
+    };
+    timeout(DEADLINE, poll).await.expect(what);
+}
+
+async fn serve(nodes: &[&Node]) {
+    let serves =
+        |it: &&Node| it.status().node.state == State::Ready && formation(it) == formation(nodes[0]);
+    wait("one ready cluster", || nodes.iter().all(serves)).await;
+}
+
+async fn says(node: &Node, text: &str) {
+    wait(text, || node.status().node.reason.is_some_and(|it| it.contains(text))).await;
+}
+
+async fn keys(node: &Node) -> [bool; 3] {
+    [has(node, "backed-up").await, has(node, "early").await, has(node, "late").await]
+}
+
+#[tokio::test(start_paused = true)]
+async fn the_machine_that_left_first_waits_for_the_one_that_left_last() {
+    let mut fleet = Fleet::new(LIST);
+    fleet.run_and_stop().await;
+    let first = fleet.start(0).await;
+    says(&first, "waiting for machine-1").await;
+    assert!(timeout(DEADLINE, first.ready()).await.is_err());
+    serve(&[&first, &fleet.start(1).await]).await;
+    assert_eq!(keys(&first).await, [true; 3]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_wait_ends_after_keep_state_even_if_the_process_is_restarted() {
+    let mut fleet = Fleet::new(&format!("{LIST}?keep_state=120s"));
+    fleet.run_and_stop().await;
+    let impatient = fleet.start(0).await;
+    assert!(timeout(Duration::from_secs(116), impatient.ready()).await.is_err());
+    fleet.stop(&impatient).await;
+    let first = fleet.start(0).await;
+    serve(&[&first]).await;
+    assert_eq!(keys(&first).await, [true, true, false]);
+    wait("a warning", || first.status().problems.iter().any(|it| it.contains("later writes")))
+        .await;
+    first.command(command("DEL early")).await.unwrap();
+    serve(&[&first, &fleet.start(1).await]).await;
+    wait("the late write", || first.status().keys.values().sum::<u64>() >= 2).await;
+    assert_eq!(keys(&first).await, [true, false, true]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn recover_ends_a_wait_and_replaces_what_the_missing_machine_has() {
+    let mut fleet = Fleet::new(LIST);
+    fleet.run_and_stop().await;
+    fleet.network.isolate(address(1));
+    for _ in 0..2 {
+        let alone = fleet.start(1).await;
+        serve(&[&alone]).await;
+        fleet.stop(&alone).await;
+    }
+    let (first, last) = (fleet.start(0).await, fleet.start(1).await);
+    serve(&[&last]).await;
+    says(&first, "quorate recover").await;
+    first.recover().await.unwrap();
+    fleet.network.heal();
+    serve(&[&first, &last]).await;
+    assert_eq!(keys(&last).await, [true, true, false]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_data_folder_that_recover_has_replaced_takes_no_write() {
+    let mut fleet = Fleet::new(LIST);
+    fleet.disks = [Some(SimDisk::new()), Some(SimDisk::new())];
+    fleet.run_and_stop().await;
+    let first = fleet.start(0).await;
+    says(&first, "quorate recover").await;
+    first.recover().await.unwrap();
+    let last = fleet.start(1).await;
+    assert!(last.command(command("SET lock mine")).await.is_err());
+    assert!(timeout(DEADLINE, last.stopped()).await.unwrap().contains("move the data folder away"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_restored_backup_replaces_the_copies_of_a_stopped_fleet_only() {
+    let mut fleet = Fleet::new(LIST);
+    let backup = fleet.run_and_stop().await;
+    fleet.restore = Some(backup.clone());
+    let restoring = fleet.start(0).await;
+    serve(&[&restoring]).await;
+    fleet.stop(&restoring).await;
+    let last = fleet.start(1).await;
+    serve(&[&last]).await;
+    let first = fleet.start(0).await;
+    serve(&[&first, &last]).await;
+    assert_eq!(keys(&last).await, [true, false, false]);
+    fleet.stop(&first).await;
+    fleet.restore = Some(backup);
+    let refused = fleet.start(0).await;
+    assert!(timeout(DEADLINE, refused.stopped()).await.unwrap().contains("the fleet is running"));
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_empty_node_waits_for_a_silent_address_of_a_name() {
+    let (mut fleet, began) = (Fleet::new("game.test?bootstrap_wait=30s"), "began empty");
+    let node = fleet.start(0).await;
+    says(&node, "bootstrap_wait").await;
+    assert!(timeout(DEADLINE, node.ready()).await.is_err());
+    serve(&[&node]).await;
+    wait(began, || node.status().problems.iter().any(|it| it.contains(began))).await;
+    serve(&[&node, &fleet.start(1).await]).await;
+    wait("it is established", || node.status().problems.is_empty()).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_new_data_folder_yields_to_the_fleet_also_after_a_restart() {
+    let mut fleet = Fleet::new(LIST);
+    fleet.disks = [Some(SimDisk::new()), Some(SimDisk::new())];
+    fleet.run_and_stop().await;
+    fleet.disks[0] = Some(SimDisk::new());
+    let empty = fleet.start(0).await;
+    serve(&[&empty]).await;
+    set(&empty, "apart").await;
+    fleet.stop(&empty).await;
+    let (first, last) = (fleet.start(0).await, fleet.start(1).await);
+    serve(&[&first, &last]).await;
+    wait("its write", || last.status().keys.values().sum::<u64>() == 4).await;
+    fleet.stop(&first).await;
+    let again = fleet.start(0).await;
+    serve(&[&again, &last]).await;
+    assert_eq!(keys(&again).await, [true; 3]);
+}
