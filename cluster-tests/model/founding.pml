@@ -1,13 +1,14 @@
 /*
  * Founding: src/node/fleet/founding.rs and src/consensus/survival/formation.rs.
  * Property: no node founds a cluster beside one that it can reach.
+ * No machine has a record, and the seeds are addresses. `restart.pml` has the machines that remember a cluster.
  *
  * Sets of nodes are bit masks. Gossip may lag without limit, except for these assumptions:
  * - The first gossip of a seed names all nodes that it knows.
  * - When a seed has run for 2 s, every node that reaches it has called, and it has told those callers of each other.
  * - A time-out of 5 s or more ends only for a node that is down or across a cut. By then gossip has spread on each side.
  * - A cut counts until gossip has crossed it again.
- * Any node may try to found, so the order among founders (rule 5) is left out: it lapses after 15 s.
+ * Any node may try to found, so the order among founders is left out: it lapses after 15 s.
  */
 
 #ifndef NODES
@@ -28,10 +29,10 @@
 #define NO_CALLERS 2    /* rule 1: a new node does not wait for callers */
 #define NO_SEEDS 3      /* rule 2: seeds are not waited for */
 #define YOUNG_SEED 4    /* rule 2: a seed counts as soon as it answers */
-#define FORGETS 5       /* rule 3: a member that was seen lately does not count */
-#define UNSEEDED 6      /* rule 4: a node founds though it reaches no seed */
-#define PROMISES_TWO 7  /* rule 6: a node promises a second founder */
-#define MEMBER_AGREES 8 /* rule 6: a member promises */
+#define FORGETS 5       /* rule 1: a member that was seen lately does not count */
+#define UNSEEDED 6      /* rule 2: a node founds though it reaches no seed */
+#define PROMISES_TWO 7  /* rule 3: a node promises a second founder */
+#define MEMBER_AGREES 8 /* rule 3: a member promises */
 
 byte up, aged, members;
 byte saw;            /* who has seen a member within 5 s */

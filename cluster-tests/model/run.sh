@@ -7,6 +7,21 @@ done
 
 # The model, the property that must break (`none`: all must hold), and the definitions.
 checks="
+restart  none               CRASHES=3 CUTS=1 WIPES=1
+restart  none               CRASHES=2 CUTS=1 VOTERS=4 ENTRIES=2
+restart  none               CRASHES=2 CUTS=1 VOTERS=3 WIPES=1
+restart  none               CRASHES=3 CUTS=2 VOTERS=4 ENTRIES=0 RACES=1
+restart  none               CRASHES=2 CUTS=1 VOTERS=4 WIPES=1
+restart  none               CRASHES=2 CUTS=1 VOTERS=3 RACES=1
+restart  lost_write         FAULT=OLD_RULE CRASHES=3
+restart  lost_write         FAULT=NO_PROMISES CRASHES=1 CUTS=1 VOTERS=4
+restart  lost_write         FAULT=NO_TRACES CRASHES=2 VOTERS=4 ENTRIES=2 CUTS=1
+restart  lost_write         FAULT=IGNORES_STORED CRASHES=2 CUTS=1
+restart  lost_write         FAULT=DECIDES_ONCE CRASHES=2 CUTS=2 VOTERS=4 ENTRIES=0 RACES=1
+restart  lost_write         FAULT=FOUNDER_AGREES CRASHES=2 CUTS=2 VOTERS=4 ENTRIES=0 RACES=1
+restart  lost_write         FAULT=NO_DOUBT CRASHES=2 CUTS=1 VOTERS=4 WIPES=1
+restart  lost_write         FAULT=TRUSTS_HALF CRASHES=2 CUTS=1 VOTERS=3 WIPES=1
+restart  lasting_wait       FAULT=AWAITS_DEAD CRASHES=2
 founding none               CRASHES=1 CUTS=1
 founding none               CRASHES=1 CUTS=1 SEEDS=3
 founding none               CRASHES=1 CUTS=1 SEEDS=7
@@ -28,17 +43,15 @@ healing  none               CRASHES=3 CUTS=1 FORMED=15
 healing  none               CRASHES=2 CUTS=1 FORMED=0 STARTS=7
 healing  none               CRASHES=1 CUTS=1 STARTS=7 CONTINUE=1
 healing  none               CUTS=1 FORMED=0 STARTS=7 DURABLE=1
-healing  two_of_a_branch    CUTS=1 FAULT=FALSE_PROOF
-healing  two_of_a_branch    CRASHES=2 CUTS=1 FORMED=15 FAULT=IGNORES_SILENT
-healing  two_of_a_branch    CRASHES=3 CUTS=1 FAULT=IGNORES_APART
-healing  two_of_a_branch    CUTS=1 CONTINUE=1 FAULT=NO_BRANCH
-healing  two_of_a_branch    CRASHES=2 CUTS=1 VOTES=2 FAULT=PROMISED_AWAY
+healing  none               CUTS=1 FORMED=0 STARTS=7 DURABLE=3 UNSURE=6
+healing  none               CRASHES=1 CUTS=1 FORMED=0 STARTS=7 UNSURE=1
 healing  mutual_yield       CUTS=1 FORMED=0 FAULT=BOTH_YIELD
 healing  lasting_split      CUTS=1 FORMED=0 FAULT=NONE_YIELDS
 healing  lasting_split      CRASHES=2 CUTS=1 FAULT=HALTED_STAYS
 healing  lasting_split      CRASHES=1 CUTS=1 STARTS=7 CONTINUE=1 FAULT=NO_RETURN
 healing  lasting_split      CUTS=1 FORMED=0 STARTS=7 DURABLE=1 FAULT=IGNORES_PIN
 healing  lasting_split      CRASHES=2 CUTS=1 FORMED=0 STARTS=7 FAULT=AWAITS_LEAVER
+healing  lasting_split      CUTS=1 FORMED=0 STARTS=7 DURABLE=3 UNSURE=6 FAULT=ALWAYS_PINS
 return   none               TERMS=3
 return   two_leaders|lost_entry FAULT=UNASKED
 return   two_leaders|lost_entry FAULT=STILL_MEMBER
