@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Keyspace;
 use super::cost::footprint::{CLAIM, Footprint, parts};
+use super::edits::{Item, Stamp, Tombstone};
 use crate::command::{ClaimCommand, Error, Reply};
 use crate::ids::{NodeId, SessionId};
 use crate::time::Timestamp;
@@ -58,14 +59,17 @@ enum Tenure {
 /// What is known of one name.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Claimed {
-    epoch: u64,
+    pub(super) epoch: u64,
     /// The node of its owner, or of the last one.
     node: NodeId,
     tenure: Tenure,
-    keep: Duration,
+    pub(super) keep: Duration,
     /// How many owners have taken it since it was last saved or released.
     attempts: u8,
-    saved: Option<Bytes>,
+    pub(super) saved: Option<Bytes>,
+    /// When the name was first taken, and when it was last saved.
+    #[serde(skip)]
+    pub(super) stamp: Stamp,
 }
 
 impl Claimed {
@@ -73,7 +77,7 @@ impl Claimed {
         self.saved.as_ref().map_or(0, Bytes::len)
     }
 
-    fn footprint(&self, name: &[u8]) -> u64 {
+    pub(super) fn footprint(&self, name: &[u8]) -> u64 {
         parts(1, CLAIM, name.len().saturating_add(self.saved_bytes()))
     }
 
@@ -120,6 +124,11 @@ impl Claims {
         from.take_while(move |(owner, _)| *owner == session).map(|(_, name)| name)
     }
 
+    /// Returns the names for which the end of `session` could count as a failure of their owner.
+    pub(crate) fn on_probation(&self, session: SessionId) -> impl Iterator<Item = &Bytes> {
+        self.of(session).filter(|name| self.get(name).is_some_and(|it| it.attempts > 0))
+    }
+
     /// The number of the last vacancy.
     pub(crate) const fn vacated(&self) -> u64 {
         self.vacated
@@ -146,7 +155,7 @@ impl Claims {
         self.names.iter().map(|(name, (claimed, _))| (name, claimed))
     }
 
-    fn get(&self, name: &[u8]) -> Option<&Claimed> {
+    pub(super) fn get(&self, name: &[u8]) -> Option<&Claimed> {
         self.names.get(name).map(|(claimed, _)| claimed)
     }
 
@@ -230,12 +239,21 @@ impl Keyspace {
         if let Some(state) = state {
             self.check_saved(name, state)?;
         }
-        let (now, claims) = (self.now, Arc::make_mut(&mut self.claims));
+        let (now, changed) = (self.now, self.revision);
+        if matches!(command, ClaimCommand::Finish { .. })
+            && let Some(claimed) = self.claims.get(name).filter(|it| it.saved.is_some())
+        {
+            let item = Item::Claim(Bytes::copy_from_slice(name));
+            let stamp = Stamp { changed, ..claimed.stamp };
+            self.edits.add_tombstone(Tombstone { item, stamp, identity: claimed.epoch });
+        }
+        let claims = Arc::make_mut(&mut self.claims);
         claims.change(name, |claimed| {
             claimed.attempts = 0;
             if let Some(state) = state {
                 // A copy, so that it does not keep the buffer of its whole entry.
                 claimed.saved = Some(Bytes::copy_from_slice(state));
+                claimed.stamp.changed = changed;
             }
             if matches!(command, ClaimCommand::Finish { .. }) {
                 claimed.saved = None;
@@ -279,6 +297,7 @@ impl Keyspace {
         let former = before.as_ref().map(|it| Reply::Integer(it.node.as_u64().cast_signed()));
         let is_given_up = before.as_ref().is_some_and(|it| it.attempts >= FAILURES_MAX);
         let before = before.filter(|_| !is_given_up);
+        let stamp = before.as_ref().map_or(Stamp::new(self.revision), |it| it.stamp);
         let (attempts, saved) = before.map_or((0, None), |it| (it.attempts + 1, it.saved));
         let epoch = claims.epochs.next(clocks);
         let reply = vec![
@@ -288,7 +307,7 @@ impl Keyspace {
             former.unwrap_or(Reply::Nil),
         ];
         let tenure = Tenure::Owned { session, since: now };
-        let claimed = Claimed { epoch, node, tenure, keep, attempts, saved };
+        let claimed = Claimed { epoch, node, tenure, keep, attempts, saved, stamp };
         claims.insert(Bytes::copy_from_slice(name), claimed);
         Ok(Reply::Array(reply))
     }

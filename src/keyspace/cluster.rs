@@ -5,6 +5,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use super::edits::Item;
 use super::{Keyspace, Limits};
 use crate::command::cluster::{Agreement, Capacity, ClusterCommand};
 use crate::command::settings::{Setting, Settings};
@@ -100,6 +101,9 @@ impl Keyspace {
             )));
         }
         self.put_shared(Shared { in_effect, ..before });
+        for (setting, _) in changes {
+            self.edits.note_change(Item::Setting(*setting), false, self.revision);
+        }
         Ok(())
     }
 

@@ -42,6 +42,7 @@ impl Keyspace {
             allowance: self.allowance,
             changes: Changes::default(),
             eviction: self.eviction.fork(),
+            edits: self.edits.clone(),
         }
     }
 

@@ -14,6 +14,7 @@ mod claims;
 mod cluster;
 mod collections;
 mod cost;
+mod edits;
 mod eviction;
 mod expiry;
 mod fork;
@@ -144,6 +145,8 @@ pub struct Keyspace {
     changes: Changes,
     /// No part of the state.
     eviction: Eviction,
+    /// No part of the state.
+    edits: edits::Edits,
 }
 
 /// How many keys a database has.
@@ -267,6 +270,7 @@ impl Keyspace {
             allowance: Allowance::Limit,
             changes: Changes::default(),
             eviction: Eviction::default(),
+            edits: edits::Edits::default(),
         }
     }
 

@@ -143,7 +143,7 @@ impl Keyspace {
         let version = Random::new(self.revision ^ self.now.as_millis().rotate_left(32)).bits() | 1;
         let mut users = Users::clone(&self.users);
         let reply = users.change(change, version)?;
-        self.users = Arc::new(users);
+        self.replace_users(users);
         Ok(reply)
     }
 

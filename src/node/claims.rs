@@ -16,6 +16,7 @@ use crate::command::settings::Setting;
 use crate::command::{self, ClaimCommand, Command, Reply};
 use crate::consensus::Vacancies;
 use crate::ids::NodeId;
+use crate::keyspace::merge::MARKER_PREFIX;
 
 /// Why a call on a claim failed. The text begins with a code word.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -218,7 +219,9 @@ impl Node {
         }
         if is_given_up {
             self.note_given_up(&name);
-        } else if let Reply::Integer(former) = former {
+        } else if let Reply::Integer(former) = former
+            && !is_marker(&name)
+        {
             self.0.held.count_move(former.cast_unsigned(), &name);
         }
         let held = asking.granted(epoch);
@@ -287,6 +290,11 @@ impl Node {
     }
 }
 
+/// Returns whether the cluster itself uses this name, to record a merge.
+fn is_marker(name: &[u8]) -> bool {
+    name.starts_with(MARKER_PREFIX.as_bytes())
+}
+
 impl Vacant {
     /// Waits for the next name; gives none when the node leaves. Another process may have claimed the name by now. A node that
     /// catches up by a snapshot tells all vacant names again.
@@ -298,7 +306,9 @@ impl Vacant {
             let state = self.vacancies.borrow_and_update().state;
             let after = if state == self.told.state { self.told.last } else { 0 };
             let (last, name) = self.node.consensus().with_claims(|claims, _| {
-                let found = claims.vacant(after).find(|(_, name)| name.starts_with(&self.prefix));
+                let found = claims
+                    .vacant(after)
+                    .find(|(_, name)| name.starts_with(&self.prefix) && !is_marker(name));
                 found.map_or((claims.vacated(), None), |(at, name)| (at, Some(name.clone())))
             });
             self.told = Vacancies { state, last };

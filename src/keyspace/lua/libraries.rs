@@ -182,12 +182,16 @@ impl Keyspace {
                         .map(|()| name.cloned().map_or(Reply::Ok, Reply::Bulk)),
                 }
             }
-            FunctionCommand::Delete { name } => match self.libraries.remove(name) {
-                true => Ok(Reply::Ok),
-                false => Err(Error::text("ERR Library not found")),
-            },
+            FunctionCommand::Delete { name } => {
+                let mut next = self.libraries.clone();
+                if !next.remove(name) {
+                    return Error::text("ERR Library not found").into();
+                }
+                self.replace_libraries(next);
+                Ok(Reply::Ok)
+            }
             FunctionCommand::Flush => {
-                self.libraries = Libraries::default();
+                self.replace_libraries(Libraries::default());
                 Ok(Reply::Ok)
             }
             FunctionCommand::Load { .. }
@@ -207,7 +211,7 @@ impl Keyspace {
         libraries.iter().try_for_each(|library| next.add(library.clone()))?;
         let all = next.footprint().saturating_sub(self.libraries.footprint());
         self.check_growth(Footprint { all, reserved: 0 }, |limit| limit)?;
-        self.libraries = next;
+        self.replace_libraries(next);
         Ok(())
     }
 }

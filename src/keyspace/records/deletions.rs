@@ -66,8 +66,12 @@ impl Deletions {
 
     /// Tells whether the key may have been deleted after `revision`.
     pub(crate) fn may_be_since(&self, database: u8, key: &[u8], revision: u64) -> bool {
-        revision < self.forgotten_up_to
-            || self.latest.get(&mix(database, key)).is_some_and(|at| *at > revision)
+        revision < self.forgotten_up_to || self.is_since(database, key, revision)
+    }
+
+    /// Returns whether a deletion of the key after `revision` is still remembered.
+    pub(crate) fn is_since(&self, database: u8, key: &[u8], revision: u64) -> bool {
+        self.latest.get(&mix(database, key)).is_some_and(|at| *at > revision)
     }
 }
 

@@ -1,110 +1,214 @@
-//! Compares the keys of a cluster that has yielded with those of the surviving cluster.
+//! Compares the state of a cluster that has yielded with that of the winner.
 //!
-//! Decides which keys are carried over and which conflict. Changes neither state. Invariant: no key
-//! of the surviving cluster is replaced.
+//! Decides which changes are safe to carry over, and which conflict. `carry.rs` turns them into
+//! requests. Changes neither state. Invariant: a change that is not known to be safe is a conflict.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 
-use crate::command::expire::Expiry;
-use crate::command::{KeyCommand, Operation, Request};
+pub(crate) use super::carry::Carry;
+use crate::command::settings::Setting;
+use crate::command::users::{DEFAULT, User};
 use crate::keyspace::Keyspace;
+pub(crate) use crate::keyspace::edits::Item;
+use crate::keyspace::edits::{Stamp, Tombstone};
 use crate::keyspace::keys::dump::payload;
-use crate::rdb;
 
-/// A database and a key in it.
-pub(crate) type KeyName = (u8, Bytes);
+/// The prefix of the claims in which a cluster records its merges.
+pub(crate) const MARKER_PREFIX: &str = "\0quorate:merged:";
 
-/// How the keys of one state differ from those of another.
+/// Which revisions of the yielding state a merge looks at.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Scope {
+    /// The last revision that both states share. Zero if they are unrelated.
+    pub(crate) fork: u64,
+    /// Changes up to this revision were carried over or saved by an earlier merge.
+    pub(crate) merged: u64,
+    /// Changes up to this revision must not be carried over. They are conflicts if they differ.
+    pub(crate) barred: u64,
+}
+
+/// The changes that the winner lacks. An item that the yielding state lacks stands for its deletion.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Difference {
-    /// The other state lacks them.
-    pub(crate) missing: Vec<KeyName>,
-    /// The other state has another value.
-    pub(crate) conflicts: BTreeSet<KeyName>,
+    pub(crate) safe: BTreeSet<Item>,
+    pub(crate) conflicts: BTreeSet<Item>,
+}
+
+struct Comparison<'a> {
+    own: &'a Keyspace,
+    winner: &'a Keyspace,
+    fork: u64,
+    /// Changes up to this revision are ignored.
+    since: u64,
+    /// Only changes after this revision can be safe.
+    barred: u64,
+    found: Difference,
 }
 
 impl Keyspace {
-    /// Compares the keys that have changed here after the revision `since`. Cost: O(keys), and that of encoding those which both have.
-    pub(crate) fn difference(&self, other: &Self, since: u64) -> Difference {
-        let mut found = Difference::default();
-        for (database, home) in (0_u8..).zip(&self.databases) {
-            let records = home.shards.iter().flat_map(|shard| shard.iter());
-            let changed =
-                records.filter(|(_, it)| it.revision > since && it.is_live(self.clocks()));
-            for (key, own) in changed {
-                let name = (database, key.bytes());
-                let Some(theirs) = other.live(database, &name.1) else {
-                    found.missing.push(name);
-                    continue;
-                };
-                if own.value != theirs.value
-                    && payload(&own.value, self.clocks()) != payload(&theirs.value, other.clocks())
-                {
-                    found.conflicts.insert(name);
-                }
-            }
-        }
-        found.missing.sort();
-        found
-    }
-
-    /// The request that writes a key of this state where there is none, with its deadline, and its size in bytes.
-    pub(crate) fn carry(&self, (database, key): &KeyName) -> Option<(Request, usize)> {
-        let (record, clocks) = (self.live(*database, key)?, self.clocks());
-        let bytes = payload(&record.value, clocks);
-        let value = Box::new(rdb::restore(&bytes, rdb::Limits::NONE).ok()?);
-        let instant = record.deadline().map(|at| clocks.instant(at).as_millis());
-        let expiry = instant.map(|at| Expiry::At(i64::try_from(at).unwrap_or(i64::MAX)));
-        let restore = KeyCommand::Restore { key: key.clone(), value, expiry, replace: false };
-        Some((Request::One(Operation::new(*database, restore.into())), bytes.len()))
+    /// Returns the changes in `scope` that `winner` lacks. Cost: O(items), and that of encoding the
+    /// changed keys that both have.
+    pub(crate) fn difference(&self, winner: &Self, scope: Scope) -> Difference {
+        let (fork, since) = (scope.fork, scope.fork.max(scope.merged));
+        let (barred, found) = (scope.barred.max(since), Difference::default());
+        let mut comparison = Comparison { own: self, winner, fork, since, barred, found };
+        comparison.keys();
+        comparison.claims();
+        comparison.libraries();
+        comparison.users();
+        comparison.settings();
+        comparison.deletions();
+        comparison.found
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::command::{Command, Reply};
-    use crate::keyspace::Limits;
-    use crate::rdb::FileReader;
-    use crate::time::Timestamp;
+fn needs_login(user: &User) -> bool {
+    !user.accepts(None, None)
+}
 
-    fn run(keyspace: &mut Keyspace, line: &str) -> Reply {
-        let words: Vec<Bytes> = line.split(' ').map(|word| word.to_owned().into()).collect();
-        let request = Request::One(Operation::new(0, Command::parse(&words).unwrap()));
-        keyspace.apply_request(Timestamp::from_millis(1), &request)
+impl Comparison<'_> {
+    fn add(&mut self, item: Item, is_safe: bool) {
+        let Difference { safe, conflicts } = &mut self.found;
+        if is_safe { safe } else { conflicts }.insert(item);
     }
 
-    fn name(key: &'static str) -> KeyName {
-        (0, key.into())
+    fn may_have_changed(&self, stamp: Stamp) -> bool {
+        self.since == 0 || stamp.changed.max(self.own.edits.known_from) > self.since
     }
 
-    #[test]
-    fn only_what_changed_after_the_split_is_carried_or_conflicts() {
-        let mut lost = Keyspace::new(Limits::default());
-        for line in ["SET deleted 1", "SET changed 1", "SET both 1"] {
-            run(&mut lost, line);
+    /// Returns whether the winner surely has never seen what happened at `revision`.
+    const fn is_unseen(&self, revision: u64) -> bool {
+        self.barred == 0 || revision > self.barred
+    }
+
+    fn keys(&mut self) {
+        let Self { own, winner, .. } = *self;
+        for (database, home) in (0_u8..).zip(&own.databases) {
+            for (key, record) in home.iter() {
+                let revision = record.revision.max(home.swapped);
+                if revision <= self.since || !own.is_live(record) {
+                    continue;
+                }
+                let key = key.bytes();
+                let Some(theirs) = winner.live(database, &key) else {
+                    let is_deleted =
+                        self.barred > 0 && winner.deletions.is_since(database, &key, self.fork);
+                    self.add(Item::Key(database, key), self.is_unseen(revision) && !is_deleted);
+                    continue;
+                };
+                if record.value != theirs.value
+                    && payload(&record.value, own.clocks())
+                        != payload(&theirs.value, winner.clocks())
+                {
+                    self.add(Item::Key(database, key), false);
+                }
+            }
         }
-        let (mut kept, split) = (lost.fork(), lost.revision());
-        for line in ["DEL deleted", "SET changed 2", "SET both 2", "SADD equal a"] {
-            run(&mut kept, line);
+    }
+
+    fn claims(&mut self) {
+        let Self { own, winner, .. } = *self;
+        for (name, claimed) in own.claims.iter().filter(|(_, it)| it.saved.is_some()) {
+            let is_safe = match winner.claims.get(name) {
+                _ if !self.may_have_changed(claimed.stamp) => continue,
+                Some(theirs) if theirs.saved == claimed.saved => continue,
+                // An epoch has one owner, and that has gone on saving on this side.
+                Some(theirs) => {
+                    self.fork > 0
+                        && theirs.epoch == claimed.epoch
+                        && self.is_unseen(claimed.stamp.changed)
+                }
+                None => self.is_unseen(claimed.stamp.created),
+            };
+            if is_safe || !name.starts_with(MARKER_PREFIX.as_bytes()) {
+                self.add(Item::Claim(name.clone()), is_safe);
+            }
         }
-        for line in ["SET both 3", "SADD equal a", "RPUSH own a b"] {
-            run(&mut lost, line);
+    }
+
+    fn libraries(&mut self) {
+        let Self { own, winner, .. } = *self;
+        for library in own.libraries.iter() {
+            let item = Item::Library(library.name.clone());
+            let (stamp, theirs) = (own.edits.stamp(&item), winner.libraries.get(&library.name));
+            if self.may_have_changed(stamp) && theirs != Some(library) {
+                self.add(item, theirs.is_none() && self.is_unseen(stamp.created));
+            }
         }
-        let Difference { missing, conflicts } = lost.difference(&kept, split);
-        assert_eq!((&missing[..], &conflicts), (&[name("own")][..], &[name("both")].into()));
-        for key in ["own", "both"] {
-            kept.apply_request(Timestamp::from_millis(1), &lost.carry(&name(key)).unwrap().0);
+    }
+
+    fn users(&mut self) {
+        let Self { own, winner, .. } = *self;
+        let stamp = |name: &Bytes| own.edits.stamp(&Item::User(name.clone()));
+        let mut differing = own.users.all();
+        differing.retain(|name, user| {
+            winner.users.get(name).is_none_or(|theirs| theirs.describe(None) != user.describe(None))
+        });
+        // Whoever has created a user must have had that right on the winning side too.
+        let default = winner.users.default_user();
+        let is_open = !needs_login(default) && default.is_unrestricted();
+        let is_trusted = is_open
+            || self.fork > 0 && differing.keys().all(|name| stamp(name).created > self.fork);
+        for (name, user) in differing {
+            let stamp = stamp(&name);
+            if !own.users.stored.contains_key(&name) || !self.may_have_changed(stamp) {
+                continue;
+            }
+            let is_safe = if name == DEFAULT {
+                // Otherwise the ports of the yielding side would open.
+                !needs_login(default) && self.is_unseen(stamp.changed)
+            } else {
+                is_trusted && winner.users.get(&name).is_none() && self.is_unseen(stamp.created)
+            };
+            // Nodes apply their users file themselves, unless the winner has moved on from it.
+            self.add(Item::User(name), is_safe && needs_login(&user) && !user.is_configured);
         }
-        assert_eq!(run(&mut kept, "LLEN own"), Reply::Integer(2));
-        assert_eq!(run(&mut kept, "GET both"), Reply::Bulk("2".into()));
-        let snapshot = lost.snapshot();
-        let is_meant = |database, key: &[u8]| conflicts.contains(&(database, key.to_vec().into()));
-        let file = snapshot.redis_file_of(&is_meant).collect::<Vec<_>>().concat();
-        let mut reader = FileReader::new(&file[..]).unwrap();
-        assert_eq!(reader.next_key().unwrap().unwrap().key, "both");
-        assert!(reader.next_key().unwrap().is_none());
+    }
+
+    fn settings(&mut self) {
+        let Self { own, winner, .. } = *self;
+        if let Some((flags, revision)) = own.notify.filter(|(_, revision)| *revision > self.since)
+            && winner.notify.is_none_or(|(theirs, _)| theirs != flags)
+        {
+            let is_untouched = winner.notify.is_none_or(|(_, theirs)| theirs <= self.fork);
+            self.add(Item::NotifyFlags, is_untouched && self.is_unseen(revision));
+        }
+        let Some(shared) = own.shared else { return };
+        for setting in Setting::all() {
+            let (item, value) = (Item::Setting(setting), shared.in_effect.get(setting));
+            let stamp = own.edits.stamp(&item);
+            let is_by_command = stamp.changed > 0 || value != shared.configured.get(setting);
+            let theirs = winner.shared.map(|it| it.in_effect.get(setting));
+            if is_by_command && self.may_have_changed(stamp) && theirs != Some(value) {
+                let is_untouched = theirs == winner.shared.map(|it| it.configured.get(setting));
+                self.add(item, is_untouched && self.is_unseen(stamp.changed));
+            }
+        }
+    }
+
+    fn deletions(&mut self) {
+        let Self { own, winner, since, .. } = *self;
+        if since == 0 {
+            return;
+        }
+        let mut deleted = BTreeMap::new();
+        if self.fork > 0 && own.edits.known_from > since {
+            // A user that only the winner has may have been deleted before the record begins.
+            deleted
+                .extend(winner.users.stored.keys().map(|name| (Item::User(name.clone()), false)));
+        }
+        for Tombstone { item, stamp, identity } in own.edits.tombstones() {
+            if (stamp.created..stamp.changed).contains(&since)
+                && let Some(theirs) = winner.identity(item)
+            {
+                deleted.insert(item.clone(), theirs == *identity && self.is_unseen(stamp.changed));
+            }
+        }
+        for (item, is_safe) in deleted.into_iter().filter(|(item, _)| own.identity(item).is_none())
+        {
+            self.add(item, is_safe);
+        }
     }
 }

@@ -21,6 +21,7 @@
 //! `LoadedScript`, `Library`, `Messages`, `Epochs`, `Claim` and the users. Format 1 ends with `Served`, and all its
 //! deadlines are of the replicated clock; it is read as level 2.
 
+mod carry;
 pub(super) mod changes;
 pub(crate) mod merge;
 pub(super) mod restore;

@@ -234,6 +234,7 @@ impl Restore {
         }
         self.keyspace.level = Level::new(format).max(Level::V0_2);
         (self.keyspace.now, self.keyspace.revision) = (now, revision);
+        self.keyspace.edits.known_from = revision;
         self.state = State::Started;
         Ok(())
     }

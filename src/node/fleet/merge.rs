@@ -1,28 +1,29 @@
-//! Carries the keys of a cluster that has yielded into the surviving cluster, and saves conflicting
-//! keys to a file.
+//! Carries the state of a cluster that has yielded into the winner, and saves what conflicts.
 //!
-//! Bound state returns by itself, with each node's new session. Invariant: each key that changed in
-//! the yielding cluster ends up in the state or in the file, unless the log says otherwise.
+//! `keyspace/snapshot/merge.rs` decides what is safe. Bound state returns by itself, with each
+//! node's new session. Invariant: a merge ends only when each change is in the state or in a file.
 //!
 //! Each node that has yielded gossips `<formation> <applied index> open|done`. The one with the
-//! highest index carries the keys.
+//! highest index merges. `merge_marker.rs` keeps later copies from being carried over again.
 
 use std::collections::BTreeSet;
-use std::io::{self, Write};
-use std::path::{Path, PathBuf};
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::{Instant, sleep};
 
 use super::facts::BROUGHT;
-use crate::command::Reply;
+use super::merge_files;
+use super::merge_marker::Marker;
+use crate::command::{Level, Reply, Request};
 use crate::consensus::{Brought, Error};
 use crate::ids::FormationId;
 use crate::keyspace::Keyspace;
-use crate::keyspace::merge::{Difference, KeyName};
+use crate::keyspace::merge::{Carry, Difference, Item, Scope};
 use crate::membership::Member;
-use crate::node::Node;
+use crate::node::{Claim, ClaimError, Node};
 
 /// Stands for the cluster whose state a machine had kept in its folder.
 pub(super) const KEPT: FormationId = FormationId { lineage: 1, epoch: 1, draw: 1 };
@@ -33,27 +34,35 @@ const OTHERS_MAX: Duration = Duration::from_secs(5);
 /// How long one that has more is waited for.
 const TURN_MAX: Duration = Duration::from_secs(120);
 /// How many keys and bytes go into one log entry, unless one key is larger.
-const BATCH: (usize, usize) = (256, 512 * 1024);
-/// How many keys the report names.
+const BATCH: (usize, u64) = (256, 512 * 1024);
+/// How long to wait after a save has failed.
+const SAVE_AGAIN: Duration = Duration::from_secs(5);
+/// How many conflicts the report names.
 const NAMED_MAX: usize = 5;
 
 /// Tells the others what this node has brought, and sees to it in a task of its own.
 pub(super) async fn begin(node: &Node, brought: Brought) {
     node.0.held.bring_epoch(brought.keyspace.claims().last_epoch());
+    if brought.keyspace.revision() <= brought.since {
+        return;
+    }
     let told = format!("{} {}", brought.formation, brought.applied);
     node.0.membership.put(BROUGHT, &format!("{told} open")).await;
     let node = node.clone();
     tokio::spawn(async move {
         let work = async {
             if is_chosen(&node, &brought).await {
-                merge(&node, brought).await;
+                merge(&node, &brought).await;
                 node.0.membership.put(BROUGHT, &format!("{told} done")).await;
             }
         };
         tokio::select! {
-            () = work => {}
+            biased;
             () = node.ends() => {}
+            () = work => {}
         }
+        // Keeps the whole value alive until here.
+        drop(brought);
     });
 }
 
@@ -98,93 +107,194 @@ async fn aside<T: Send + 'static>(
     tokio::task::spawn_blocking(work).await.ok()
 }
 
-async fn merge(node: &Node, brought: Brought) {
-    let Brought { formation, since, keyspace: mut old, .. } = brought;
-    let mut now = node.0.consensus.with_state(Keyspace::fork);
-    if old.users().are_in_use() {
-        tracing::warn!("the users of the former cluster are not carried over; check ACL LIST");
-    }
-    let compared = aside(node, move || {
-        old.end_all_sessions();
-        now.end_all_sessions();
-        (old.difference(&now, since), Arc::new(old))
-    });
-    let Some((Difference { missing, mut conflicts }, old)) = compared.await else { return };
-    let refused = carry(node, &old, &missing).await;
-    let carried = missing.len().saturating_sub(refused.len());
-    conflicts.extend(refused);
-    let what = match formation {
-        KEPT => "the fleet has started without the state that this machine had kept".to_owned(),
-        _ => format!("cluster {formation} has yielded to this one"),
-    };
-    let mut text = format!("{what}; {carried} of its keys were carried over");
-    if conflicts.is_empty() {
-        tracing::warn!("{text}");
-        return node.note_trouble(&format!("healed {formation}"), text);
-    }
-    let names = conflicts
-        .iter()
-        .take(NAMED_MAX)
-        .map(|(_, key)| format!("'{}'", key.slice(..key.len().min(64)).escape_ascii()));
-    let (names, count) = (names.collect::<Vec<_>>().join(", "), conflicts.len());
-    let file = format!("split-{formation}-{}.rdb", node.0.id);
-    let path = node.0.fleet.folder.as_ref().map(|folder| folder.join(file));
-    let saved = aside(node, move || save(path.as_deref(), &old, &conflicts)).await;
-    let place = match saved.unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into())) {
-        Ok(path) => {
-            format!("Its values are in {}, which `quorate serve --restore` opens", path.display())
-        }
-        Err(error) => format!("Its values are lost, because they could not be saved: {error}"),
-    };
-    text = format!("{text}, and {count} conflict, such as {names}. {place}");
-    tracing::error!("{text}");
-    node.note_trouble(&format!("healed {formation}"), text.clone());
-    node.show_problem(text);
+/// The two states that a merge compares.
+struct Sides {
+    yielded: Keyspace,
+    winner: Keyspace,
 }
 
-/// Writes keys where there are none. Gives those that the cluster has refused.
-async fn carry(node: &Node, old: &Keyspace, mut keys: &[KeyName]) -> Vec<KeyName> {
-    let mut refused = Vec::new();
-    while !keys.is_empty() {
-        let (mut names, mut requests, mut bytes) = (Vec::new(), Vec::new(), 0_usize);
-        while let [key, rest @ ..] = keys
-            && requests.len() < BATCH.0
-            && bytes < BATCH.1
-        {
-            keys = rest;
-            match old.carry(key) {
-                Some((request, size)) => {
-                    bytes = bytes.saturating_add(size);
-                    names.push(key.clone());
-                    requests.push(request);
-                }
-                None => refused.push(key.clone()),
-            }
+/// Returns once all changes of `brought` are in the state or in a file.
+pub(super) async fn merge(node: &Node, brought: &Brought) {
+    let (formation, revision) = (brought.formation, brought.keyspace.revision());
+    // The users file of this node takes effect first, so that its users do not conflict.
+    let _late = node.await_users(node.0.consensus.deadline()).await;
+    // A claim would raise the feature level, after which the fleet cannot be rolled back.
+    let has_marker = !brought.is_replaced && formation != KEPT && node.level() >= Level::V0_3;
+    let marker = if has_marker { Marker::take(node, formation).await } else { None };
+    let (merged, begun) = if has_marker { Marker::read(node, formation) } else { (0, 0) };
+    if revision <= merged {
+        return;
+    }
+    let scope = Scope { fork: brought.since, merged, barred: begun };
+    let (Difference { mut safe, mut conflicts }, sides) = compare(node, brought, scope).await;
+    let may_carry = match &marker {
+        Some(marker) => marker.raise(0, revision).await,
+        None => !has_marker && !brought.is_replaced,
+    };
+    if !may_carry {
+        conflicts.append(&mut safe);
+    }
+    let refused = carry(node, &sides, &safe).await;
+    let carried = safe.len().saturating_sub(refused.len());
+    conflicts.extend(refused);
+    drop(sides.winner);
+    let what = match formation {
+        KEPT => "the fleet has started without the state that this machine had kept".to_owned(),
+        _ if brought.is_replaced => format!("this cluster has replaced cluster {formation}"),
+        _ => format!("cluster {formation} has yielded to this one"),
+    };
+    let mut text = format!("{what}; {carried} of its changes were carried over");
+    // If this node cannot save the conflicts, another copy must get its turn.
+    let marker = marker.filter(|_| conflicts.is_empty());
+    if !conflicts.is_empty() {
+        let names: Vec<_> = conflicts.iter().take(NAMED_MAX).map(Item::to_string).collect();
+        text = format!("{text}, and {} conflict, such as {}", conflicts.len(), names.join(", "));
+        text = format!("{text}. {}", save(node, brought, sides.yielded, conflicts, &text).await);
+        tracing::error!("{text}");
+        node.show_problem(text.clone());
+        node.note_trouble(&format!("healed {formation}"), text);
+    } else if carried > 0 {
+        tracing::warn!("{text}");
+        node.note_trouble(&format!("healed {formation}"), text);
+    }
+    let marker = match marker {
+        None if has_marker => Marker::take(node, formation).await,
+        marker => marker,
+    };
+    if let Some(marker) = marker {
+        marker.raise(revision, revision).await;
+    }
+}
+
+async fn compare(node: &Node, brought: &Brought, scope: Scope) -> (Difference, Sides) {
+    loop {
+        let mut yielded = brought.keyspace.fork();
+        let mut winner = node.0.consensus.with_state(Keyspace::fork);
+        let compared = aside(node, move || {
+            yielded.end_all_sessions();
+            winner.end_all_sessions();
+            (yielded.difference(&winner, scope), Sides { yielded, winner })
+        });
+        match compared.await {
+            Some(compared) => return compared,
+            None => sleep(SAVE_AGAIN).await,
         }
-        let replies = loop {
+    }
+}
+
+/// Requests that share a log entry.
+#[derive(Default)]
+struct Batch {
+    items: Vec<Item>,
+    requests: Vec<Request>,
+    bytes: u64,
+}
+
+impl Batch {
+    /// Submits and clears the batch. Returns the items that the cluster has refused.
+    async fn flush(&mut self, node: &Node) -> Vec<Item> {
+        let Self { mut items, requests, .. } = std::mem::take(self);
+        if items.is_empty() {
+            return items;
+        }
+        let mut replies = loop {
             match node.0.consensus.submit(requests.clone()).await {
                 Err(Error::TryAgain | Error::Unknown) => sleep(LOOK).await,
-                replies => break replies.unwrap_or_default(),
+                replies => break replies.unwrap_or_default().into_iter(),
             }
         };
-        let is_refused = |at: usize| replies.get(at) != Some(&Reply::Ok);
-        refused.extend(
-            names.into_iter().enumerate().filter(|(at, _)| is_refused(*at)).map(|(_, key)| key),
-        );
+        items.retain(|_| matches!(replies.next(), None | Some(Reply::Error(_))));
+        items
     }
+}
+
+/// Writes items into the cluster. Returns those that do not fit, or that it has refused.
+async fn carry(node: &Node, sides: &Sides, items: &BTreeSet<Item>) -> Vec<Item> {
+    let (mut batch, mut refused) = (Batch::default(), Vec::new());
+    for item in items {
+        // A long run of refused items must not hold up the node.
+        tokio::task::coop::consume_budget().await;
+        let (is_key, carry) = (matches!(item, Item::Key(..)), sides.yielded.carry(item));
+        let size = carry.as_ref().map_or(0, |(_, size)| *size);
+        if !is_key || batch.items.len() >= BATCH.0 || batch.bytes.saturating_add(size) > BATCH.1 {
+            refused.extend(batch.flush(node).await);
+        }
+        let bytes = batch.bytes.saturating_add(size);
+        let fits = node.0.consensus.with_state(|state| {
+            (is_key || state.level() >= Level::V0_3)
+                && bytes <= state.space_for_merge()
+                && state.admits(item, &sides.yielded, &sides.winner)
+        });
+        match carry.filter(|_| fits) {
+            Some((Carry::Request(request), _)) => {
+                batch.items.push(item.clone());
+                batch.requests.push(request);
+                batch.bytes = bytes;
+                if !is_key {
+                    refused.extend(batch.flush(node).await);
+                }
+            }
+            Some((Carry::Claim { name, keep, state }, _)) => {
+                let expected = sides.winner.claims().saved(&name);
+                if carry_claim(node, &name, keep, expected, state).await != Ok(true) {
+                    refused.push(item.clone());
+                }
+            }
+            None => refused.push(item.clone()),
+        }
+    }
+    refused.extend(batch.flush(node).await);
     refused
 }
 
-/// Writes some keys of a state as an RDB file that this user alone can read. Blocks.
-fn save(path: Option<&Path>, state: &Keyspace, keys: &BTreeSet<KeyName>) -> io::Result<PathBuf> {
-    let path = path.ok_or_else(|| io::Error::other("this node has no folder"))?;
-    let mut options = std::fs::OpenOptions::new();
-    options.write(true).create(true).truncate(true);
-    #[cfg(unix)]
-    std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);
-    let mut file = options.open(path)?;
-    let is_meant = |database, key: &[u8]| keys.contains(&(database, key.to_vec().into()));
-    state.snapshot().redis_file_of(&is_meant).try_for_each(|piece| file.write_all(&piece))?;
-    file.sync_data()?;
-    Ok(path.to_owned())
+/// Replaces the save of a name that has no owner, if it is still `expected`. Returns whether it did.
+async fn carry_claim(
+    node: &Node,
+    name: &[u8],
+    keep: Duration,
+    expected: Option<Bytes>,
+    state: Option<Bytes>,
+) -> Result<bool, ClaimError> {
+    // If the name is not finished after all, its save must stay.
+    let keep = if state.is_some() { keep } else { Claim::KEEP };
+    let claim = node.claim_keeping(name, keep).await?;
+    let Some(claim) = claim.filter(|it| it.saved() == expected.as_ref()) else { return Ok(false) };
+    match state {
+        Some(state) => claim.release(Some(state)).await?,
+        None => claim.finish().await?,
+    }
+    Ok(true)
+}
+
+/// Saves the conflicts, and retries until that succeeds. Returns a sentence that says where they are.
+async fn save(
+    node: &Node,
+    brought: &Brought,
+    state: Keyspace,
+    conflicts: BTreeSet<Item>,
+    report: &str,
+) -> String {
+    let Some(folder) = &node.0.fleet.folder else {
+        return "They are lost, because this node has no folder".to_owned();
+    };
+    let name = format!("split-{}-{}-{}", brought.formation, brought.applied, node.0.id);
+    let (shared, mut logged) = (Arc::new((folder.join(name), state, conflicts)), String::new());
+    loop {
+        let shared = Arc::clone(&shared);
+        let saved = aside(node, move || merge_files::save(&shared.0, &shared.1, &shared.2)).await;
+        let error = match saved.unwrap_or_else(|| Err(io::ErrorKind::Interrupted.into())) {
+            Ok(place) => return place,
+            Err(error) => error,
+        };
+        let text = format!(
+            "{report}. They cannot be saved in {}: {error}. Keep this process running; it tries again",
+            folder.display()
+        );
+        if text != logged {
+            tracing::error!("{text}");
+            logged.clone_from(&text);
+        }
+        node.show_problem(text);
+        sleep(SAVE_AGAIN).await;
+    }
 }

@@ -7,6 +7,8 @@
 mod facts;
 mod founding;
 mod merge;
+mod merge_files;
+mod merge_marker;
 mod problems;
 mod seeds;
 #[cfg(test)]

@@ -1,0 +1,74 @@
+//! Records in the replicated state how far a branch has been merged.
+//!
+//! The marker is a reserved claim, so it also lets only one node merge a branch at a time. Its save
+//! is `<merged> <begun>`, two revisions of the branch. Invariant: `begun` rises before a change is
+//! carried over, and `merged` after the conflicts are saved.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep};
+
+use crate::ids::FormationId;
+use crate::keyspace::Keyspace;
+use crate::keyspace::merge::MARKER_PREFIX;
+use crate::node::{Claim, ClaimError, Node};
+
+/// How long a marker stays. It must outlast every stored copy of its branch.
+const KEEP: Duration = Duration::from_secs(365 * 24 * 60 * 60);
+/// An upper bound for the size of a marker in the state.
+const SIZE_MAX: u64 = 1024;
+/// How long another node may hold the marker before this one goes on without it.
+const WAIT_MAX: Duration = Duration::from_secs(120);
+const RETRY: Duration = Duration::from_millis(200);
+
+/// The right to merge a branch, until it is dropped.
+pub(super) struct Marker(Claim);
+
+fn name(formation: FormationId) -> Vec<u8> {
+    format!("{MARKER_PREFIX}{}", formation.branch()).into_bytes()
+}
+
+fn parse(saved: &[u8]) -> Option<(u64, u64)> {
+    let (merged, begun) = str::from_utf8(saved).ok()?.split_once(' ')?;
+    Some((merged.parse().ok()?, begun.parse().ok()?))
+}
+
+impl Marker {
+    /// Waits for the marker. Returns `None` if the state is full, or if another node keeps it.
+    pub(super) async fn take(node: &Node, formation: FormationId) -> Option<Self> {
+        let until = Instant::now() + WAIT_MAX;
+        let fits = || {
+            Self::read(node, formation) != (0, 0)
+                || node.consensus().with_state(Keyspace::space_for_merge) >= SIZE_MAX
+        };
+        while fits() {
+            match node.claim_keeping(&name(formation), KEEP).await {
+                Ok(Some(claim)) => return Some(Self(claim)),
+                Ok(None) if Instant::now() < until => {}
+                Err(ClaimError::Unanswered(_)) => {}
+                Ok(None) | Err(_) => break,
+            }
+            sleep(RETRY).await;
+        }
+        None
+    }
+
+    /// Returns `merged` and `begun` from this node's state.
+    pub(super) fn read(node: &Node, formation: FormationId) -> (u64, u64) {
+        let saved = node.consensus().with_claims(|claims, _| claims.saved(&name(formation)));
+        saved.and_then(|saved| parse(&saved)).unwrap_or_default()
+    }
+
+    /// Raises both revisions to at least these. Returns whether the cluster has stored them.
+    pub(super) async fn raise(&self, merged: u64, begun: u64) -> bool {
+        let before = self.0.saved().and_then(|saved| parse(saved)).unwrap_or_default();
+        // A fixed width, so that only the first save needs space.
+        let text = format!("{:020} {:020}", merged.max(before.0), begun.max(before.1));
+        loop {
+            match self.0.save(text.clone().into()).await {
+                Err(ClaimError::Unanswered(_)) => sleep(RETRY).await,
+                saved => return saved.is_ok(),
+            }
+        }
+    }
+}
