@@ -74,6 +74,7 @@ impl Node {
         Box::pin(async {
             let is_last = self.settle().await;
             self.enter(Phase::Leaving);
+            self.release_claims().await;
             if is_last {
                 self.0.consensus.leave().await;
             } else {

@@ -5,13 +5,13 @@
 //! so a release cannot hit a later claim.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
-use tokio::time::{sleep, timeout_at};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use super::{ClaimError, Error, Event, Node};
 use crate::command::{ClaimCommand, Command, Operation, Request};
@@ -20,6 +20,8 @@ use crate::command::{ClaimCommand, Command, Operation, Request};
 const FREED_MAX: usize = 256;
 /// How long to wait before a release that was not answered is sent again.
 const PAUSE: Duration = Duration::from_millis(100);
+/// How long a node that leaves waits for the release of its names.
+const LEAVE_MAX: Duration = Duration::from_secs(1);
 /// Names that come from one node within this time are one line of the history.
 const MOVES_TOGETHER: Duration = Duration::from_millis(500);
 
@@ -45,6 +47,8 @@ pub(super) struct LocalClaims {
     highest_epoch: AtomicU64,
     /// The state may be behind `highest_epoch`.
     behind: Notify,
+    /// Set by [`Node::note_crash`].
+    has_crashed: AtomicBool,
 }
 
 impl Names {
@@ -151,7 +155,33 @@ impl Drop for Asking<'_> {
     }
 }
 
+fn release(name: &Bytes) -> Request {
+    let command = ClaimCommand::Release { name: name.clone(), epoch: None, state: None };
+    Request::One(Operation::new(0, Command::Claim(command)))
+}
+
 impl Node {
+    /// Makes the leave of this node count as a crash for its claims. For a program that leaves
+    /// because of an error, which a saved state may have caused.
+    #[doc(hidden)]
+    pub fn note_crash(&self) {
+        self.0.held.has_crashed.store(true, Ordering::Relaxed);
+    }
+
+    /// Releases the names for which the end of the session would count as a crash of their owner.
+    pub(super) async fn release_claims(&self) {
+        let (held, consensus) = (&self.0.held, self.consensus());
+        let is_clean = !held.has_crashed.load(Ordering::Relaxed);
+        let Some(session) = consensus.session().filter(|_| is_clean) else { return };
+        held.names.lock().held.clear();
+        let releases: Vec<_> =
+            consensus.with_claims(|claims, _| claims.on_probation(session).map(release).collect());
+        if !releases.is_empty() {
+            // Without an answer, the end of the session frees them.
+            let _late = timeout(LEAVE_MAX, Box::pin(self.execute(releases))).await;
+        }
+    }
+
     /// Tells whether the open session of this node owns a name under an epoch, by the state here.
     fn owns(&self, name: &[u8], epoch: u64) -> bool {
         let own = self.consensus().session().map(|session| (session, epoch));
@@ -214,10 +244,6 @@ async fn free(node: &Node) {
             held.unwanted.notified().await;
             continue;
         }
-        let release = |name: &Bytes| {
-            let command = ClaimCommand::Release { name: name.clone(), epoch: None, state: None };
-            Request::One(Operation::new(0, Command::Claim(command)))
-        };
         if node.execute(some.iter().map(release).collect()).await.iter().any(Result::is_err) {
             sleep(PAUSE).await;
             continue;

@@ -99,3 +99,23 @@ async fn epochs_grow_over_a_recovery_that_loses_claims() {
     timeout(PATIENCE, recover).await.unwrap();
     assert!(claimed(&survivor, b"n").await.epoch() > lost.epoch());
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_owners_that_crash_cost_a_claim_its_state() {
+    for crashes in [false, true] {
+        let network = MemoryNetwork::new(1);
+        let first = super::node(&network, 1, &[], 1).await;
+        claimed(&first, b"auction").await.release(Some("120".into())).await.unwrap();
+        for number in 0..crate::keyspace::FAILURES_MAX {
+            let owner = super::node(&network, number + 2, &[1], 1).await;
+            let claim = claimed(&owner, b"auction").await;
+            if crashes {
+                owner.note_crash();
+            }
+            owner.leave().await;
+            assert!(claim.is_lost());
+        }
+        assert_eq!(claimed(&first, b"auction").await.saved().is_none(), crashes);
+        first.leave().await;
+    }
+}
