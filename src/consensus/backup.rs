@@ -313,6 +313,11 @@ impl Consensus {
         self.shared.replica.links.host.clone()
     }
 
+    /// Tells whether this node votes, by what it has applied.
+    pub(crate) fn votes(&self) -> bool {
+        self.shared.replica.state.votes(self.shared.replica.node)
+    }
+
     /// Forms a cluster of this node alone that begins with the state of a backup.
     ///
     /// # Errors

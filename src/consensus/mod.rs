@@ -380,6 +380,11 @@ impl Consensus {
         leave::hand_over(&self.shared.voters).await;
     }
 
+    /// Sets the nodes that drain. They vote only while no other node can.
+    pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
+        self.shared.voters.memory.set_draining(nodes);
+    }
+
     /// Waits until the other processes of this host that take part have ended and neither vote nor have a session, and this node has a
     /// leader: a node that is to be the last one has all that they answered then. Comes back after `most` at the latest.
     pub async fn outlast(&self, most: Duration) {

@@ -239,6 +239,7 @@ fn begin(node: &Node, incoming: Incoming, backup: Option<Backup>) {
     tokio::spawn(lifecycle::watch_failures(node.clone(), tasks));
     tokio::spawn(gossip::tell_links(node.clone()));
     tokio::spawn(super::local_claims::run(node.clone()));
+    tokio::spawn(super::drain::run(node.clone()));
     tokio::spawn(super::tunnels::run(node.clone()));
     tokio::spawn(overview::answer(node.clone()));
     tokio::spawn(super::memory::watch(node.clone()));

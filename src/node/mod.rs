@@ -13,6 +13,7 @@ mod bound;
 mod cache;
 mod claims;
 pub mod config;
+mod drain;
 pub(crate) mod dumps;
 mod error;
 pub mod events;

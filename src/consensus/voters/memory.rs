@@ -51,6 +51,8 @@ pub(crate) struct Term {
 pub(crate) struct Inner {
     /// Who leaves, since when, and with which session by its own word: a younger one is of another start.
     pub(crate) leavers: BTreeMap<NodeId, (Instant, Option<SessionId>)>,
+    /// The nodes that drain, and since when this node knows it.
+    pub(crate) draining: BTreeMap<NodeId, Instant>,
     /// None while this node does not lead.
     pub(crate) term: Option<Term>,
     decision: Option<LastDecision>,
@@ -106,6 +108,13 @@ impl VoterMemory {
         }
         drop(inner);
         self.wake.notify_one();
+    }
+
+    /// Replaces the set of nodes that drain.
+    pub(crate) fn set_draining(&self, nodes: &[NodeId]) {
+        let draining = &mut self.inner.lock().draining;
+        let since = |node| draining.get(node).copied().unwrap_or_else(Instant::now);
+        *draining = nodes.iter().map(|node| (*node, since(node))).collect();
     }
 
     /// Leaves the votes to the test.

@@ -15,6 +15,7 @@ use super::shared::Voters;
 use crate::consensus::replica::peers::REGION;
 use crate::consensus::replica::raft::{LogId, Membership, Types};
 use crate::consensus::replica::state::SessionPeers;
+use crate::host::Evidence;
 use crate::ids::{NodeId, Placement, SessionId};
 
 /// The silence of a node that has never answered this leader is at least this.
@@ -100,6 +101,7 @@ fn view(
         node.is_settled = seen.is_some_and(|at| now.duration_since(*at) >= settled_after);
         let left = inner.leavers.get(id).filter(|(_, of)| node.session <= *of);
         node.leaving = left.map(|(since, _)| now.duration_since(*since));
+        node.draining = inner.draining.get(id).map(|since| now.duration_since(*since));
         let place = membership.get_node(id).filter(|_| *id != replica.node);
         node.is_proven_dead = place.is_some_and(|place| {
             let is_silent = node.silence >= UNHEARD;
@@ -118,13 +120,20 @@ fn view(
         target: replica.voting().target,
         replace_after: replica.voting().replace_after,
     };
+    view.count_drains_as_leaves();
+    Some(with_limits(shared, view))
+}
+
+/// Adapts the number of voters, and the time after which one is replaced, to the available nodes.
+fn with_limits(shared: &Voters, mut view: View) -> View {
+    let replica = &shared.replica;
     if !view.candidates().is_empty() {
         view.replace_after = replica.voting().replace_by_spare_after(&replica.timing());
     }
     if replica.own.conduct.grows_to_five && view.target == 3 && machines(shared, &view) >= 5 {
         view.target = 5;
     }
-    Some(view)
+    view
 }
 
 /// Notes who is far away, and who must not vote.
@@ -136,7 +145,12 @@ fn note_traits(shared: &Voters, nodes: &mut BTreeMap<NodeId, Standing>, membersh
         told.map(|traits| traits.distance)
     };
     let least = nodes.iter().filter_map(|(id, node)| distance(id, node)).min().unwrap_or_default();
+    let is_single = shared.replica.own.conduct.is_fleet && membership.voter_ids().count() == 1;
     for (id, node) in nodes {
+        node.is_unproven = is_single
+            && !node.is_settled
+            && *id != shared.replica.node
+            && shared.replica.links.host.evidence(*id) == Evidence::Unknown;
         node.is_far = peers.is_far(*id);
         node.is_outlying = distance(id, node).map_or(node.is_far, |own| own > least + REGION);
         if !peers.may_vote(*id) {

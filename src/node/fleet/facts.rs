@@ -62,7 +62,7 @@ pub(in crate::node) fn is_in_memory(facts: &Facts) -> bool {
 fn traits(facts: &Facts) -> Option<Traits> {
     Some(Traits {
         is_durable: read(facts, DISK)?,
-        may_vote: read(facts, VOTE).unwrap_or(true),
+        may_vote: read(facts, VOTE).unwrap_or(true) || crate::node::drain::is_draining(facts),
         boot: read(facts, BOOT),
         distance: Duration::from_millis(read(facts, DISTANCE).unwrap_or(0)),
     })

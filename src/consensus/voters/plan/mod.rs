@@ -176,6 +176,12 @@ fn take_in(view: &View, now: &Nodes, goal: Nodes, reason: &str) -> Decision {
     if !view.has_quorum(&goal) {
         return decide(Step::Rest, format!("{reason}, but too few of them answer"));
     }
+    // Two voters need each other, so the crash of a bad release would halt a healthy node.
+    let is_unproven = |id| view.nodes.get(id).is_some_and(|node| node.is_unproven);
+    let is_second = now.len() == 1 && goal.len() == 2 && !view.is_leaving(view.leader);
+    if is_second && arriving.iter().any(is_unproven) {
+        return decide(Step::Rest, format!("{reason}, once it has run for a while"));
+    }
     decide(Step::Vote(goal), reason)
 }
 

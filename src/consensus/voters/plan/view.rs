@@ -9,6 +9,9 @@ use crate::ids::{NodeId, SessionId};
 
 /// A node that was silent for longer does not count when a quorum is needed.
 const ANSWERS: Duration = Duration::from_secs(1);
+/// How long a drain is known before it moves a vote. Processes that are stopped together hear of
+/// each other within this time, and do not pass the lead around.
+const DRAIN_DELAY: Duration = Duration::from_millis(250);
 pub(crate) type Nodes = BTreeSet<NodeId>;
 
 /// A node as the leader sees it.
@@ -24,6 +27,10 @@ pub(crate) struct Standing {
     pub(crate) is_proven_dead: bool,
     /// How long ago it said that it leaves, if it did.
     pub(crate) leaving: Option<Duration>,
+    /// How long it has been draining, if it is.
+    pub(crate) draining: Option<Duration>,
+    /// Whether it is new in a fleet, and no lock file would prove its crash.
+    pub(crate) is_unproven: bool,
     /// Its open session.
     pub(crate) session: Option<SessionId>,
     /// Whether it has been there for so long that moving a vote to it is worth while.
@@ -70,6 +77,20 @@ pub(crate) enum Life {
 }
 
 impl View {
+    /// Marks the nodes that drain as leaving, if another node stays and can take their votes.
+    pub(crate) fn count_drains_as_leaves(&mut self) {
+        // A voter that really leaves cannot wait for a node to catch up.
+        let is_urgent = self.configs.iter().flatten().any(|id| self.is_leaving(*id));
+        let one_stays = self.nodes.iter().any(|(id, node)| {
+            let stays = node.session.is_some() && node.leaving.or(node.draining).is_none();
+            let is_fit = self.life(*id) == Life::Answers && !node.is_slow;
+            stays && is_fit && (!is_urgent || self.is_near(*id))
+        });
+        for node in self.nodes.values_mut().filter(|_| one_stays) {
+            node.leaving = node.leaving.or_else(|| node.draining?.checked_sub(DRAIN_DELAY));
+        }
+    }
+
     pub(crate) fn life(&self, id: NodeId) -> Life {
         if id == self.leader {
             return Life::Answers;

@@ -4,6 +4,7 @@
 //! or the view, never the planner's helpers.
 
 mod distance;
+mod rollout;
 
 use std::collections::{BTreeMap, BTreeSet};
 

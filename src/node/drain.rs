@@ -1,0 +1,85 @@
+//! Draining: a node gives its vote away long before it leaves, and keeps serving.
+//!
+//! The node gossips that it drains, so every later leader knows. `consensus/voters` moves the votes.
+//! Invariant: a node that drains can still vote when no other node stays.
+
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, sleep};
+
+use super::Node;
+use super::lifecycle::Phase;
+use crate::membership::{Facts, State};
+
+/// Set by a node that drains, and that may vote by its configuration.
+const DRAINS: &str = "drains";
+/// Leaders of release 0.3.0 know only this fact. It is false while another node stays.
+const VOTE: &str = "vote";
+/// How long [`Node::drain`] waits for the vote to move.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+const POLL: Duration = Duration::from_millis(20);
+
+/// Returns whether a member drains. It may then vote, whatever its fact `vote` says.
+pub(super) fn is_draining(facts: &Facts) -> bool {
+    facts.others.contains_key(DRAINS)
+}
+
+impl Node {
+    /// Gives the lead and the vote of this node to nodes that stay, and keeps serving.
+    ///
+    /// Call it when the process begins to shut down, and [`Node::leave`] when its work is done. A
+    /// kill in between then costs the cluster no voter. While all nodes drain, they vote as usual.
+    /// A drain cannot be undone.
+    ///
+    /// Returns when this node has no vote, when no other node stays, or after 10 s.
+    ///
+    /// # Cancel safety
+    /// Safe: a drain that has begun goes on.
+    pub fn drain(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async {
+            if self.0.config.node.vote {
+                self.0.membership.put(DRAINS, "true").await;
+            }
+            let until = Instant::now() + WAIT_MAX;
+            let waits = || self.phase() < Phase::Leaving && self.0.consensus.votes();
+            while waits() && self.does_another_stay() && Instant::now() < until {
+                sleep(POLL).await;
+            }
+        })
+    }
+
+    /// Returns whether another member could vote, and neither drains nor leaves.
+    fn does_another_stay(&self) -> bool {
+        let (view, sessions) = (self.0.membership.view(), self.0.consensus.sessions());
+        let others: Vec<_> = sessions.borrow().values().map(|peer| peer.node).collect();
+        view.values().filter(|it| it.id != self.0.id && others.contains(&it.id)).any(|member| {
+            let facts = &member.facts;
+            let may_vote = facts.others.get(VOTE).is_none_or(|vote| vote != "false");
+            member.alive && may_vote && facts.state != State::Leaving && !is_draining(facts)
+        })
+    }
+}
+
+/// Tells consensus which members drain. Runs until the node leaves.
+pub(super) async fn run(node: Node) {
+    let (mut views, mut sessions) = (node.0.membership.changes(), node.0.consensus.sessions());
+    let mut offers_vote = true;
+    loop {
+        let view = views.borrow_and_update().clone();
+        let draining = view.values().filter(|it| is_draining(&it.facts)).map(|it| it.id);
+        let draining: Vec<_> = draining.collect();
+        node.0.consensus.set_draining(&draining);
+        let drains = draining.contains(&node.0.id);
+        if drains && offers_vote == node.does_another_stay() {
+            offers_vote = !offers_vote;
+            node.0.membership.put(VOTE, &offers_vote.to_string()).await;
+        }
+        tokio::select! {
+            biased;
+            () = node.ends() => return,
+            changed = views.changed() => if changed.is_err() { return },
+            changed = sessions.changed(), if drains => if changed.is_err() { return },
+        }
+    }
+}
