@@ -25,9 +25,6 @@ use crate::keyspace::merge::{Carry, Difference, Item, Scope};
 use crate::membership::Member;
 use crate::node::{Claim, ClaimError, Node};
 
-/// Stands for the cluster whose state a machine had kept in its folder.
-pub(super) const KEPT: FormationId = FormationId { lineage: 1, epoch: 1, draw: 1 };
-
 const LOOK: Duration = Duration::from_millis(200);
 /// How long the other nodes of the cluster that has yielded are waited for.
 const OTHERS_MAX: Duration = Duration::from_secs(5);
@@ -119,7 +116,7 @@ pub(super) async fn merge(node: &Node, brought: &Brought) {
     // The users file of this node takes effect first, so that its users do not conflict.
     let _late = node.await_users(node.0.consensus.deadline()).await;
     // A claim would raise the feature level, after which the fleet cannot be rolled back.
-    let has_marker = !brought.is_replaced && formation != KEPT && node.level() >= Level::V0_3;
+    let has_marker = !brought.is_replaced && node.level() >= Level::V0_3;
     let marker = if has_marker { Marker::take(node, formation).await } else { None };
     let (merged, begun) = if has_marker { Marker::read(node, formation) } else { (0, 0) };
     if revision <= merged {
@@ -139,7 +136,9 @@ pub(super) async fn merge(node: &Node, brought: &Brought) {
     conflicts.extend(refused);
     drop(sides.winner);
     let what = match formation {
-        KEPT => "the fleet has started without the state that this machine had kept".to_owned(),
+        FormationId::NONE => {
+            "the fleet has started without the state that this machine had kept".to_owned()
+        }
         _ if brought.is_replaced => format!("this cluster has replaced cluster {formation}"),
         _ => format!("cluster {formation} has yielded to this one"),
     };

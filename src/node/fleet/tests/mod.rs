@@ -3,6 +3,9 @@
 //!
 //! The simulated machines crash and are cut off.
 
+mod merges;
+mod votes;
+
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -204,7 +207,7 @@ async fn the_younger_of_two_clusters_yields_with_its_keys_and_its_bound_state() 
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_cluster_that_yields_loses_its_claims_and_epochs_still_grow() {
+async fn a_cluster_that_yields_keeps_its_saves_and_epochs_still_grow() {
     let mut world = World::new(&[1, 3]);
     world.cut(&[1, 2], &[3, 4, 5]);
     let (old, young) = (world.fleet(&[1, 2]).await, world.fleet(&[3, 4, 5]).await);
@@ -217,10 +220,10 @@ async fn a_cluster_that_yields_loses_its_claims_and_epochs_still_grow() {
     world.network.heal();
     let all = [&old, &young[1..]].concat();
     one_cluster(&all).await;
-    let last = || old[0].consensus().with_claims(|claims, _| claims.last_epoch());
-    wait("the epoch is carried over", || last() > above).await;
+    let saved = || old[0].consensus().with_claims(|claims, _| claims.saved(b"n"));
+    wait("the save is carried over", || saved().is_some()).await;
     let next = old[0].claim(b"n").await.unwrap().unwrap();
-    assert_eq!((next.epoch(), next.saved()), (lost.epoch() + 1, None));
+    assert!(next.epoch() > lost.epoch() && next.saved() == Some(&"state".into()));
 }
 
 #[tokio::test(start_paused = true)]

@@ -1,0 +1,219 @@
+//! What a merge carries over, what it saves, and what it must leave alone.
+
+use bytes::Bytes;
+use futures_util::FutureExt;
+
+use super::*;
+use crate::command::function::{FunctionCommand, Policy};
+use crate::command::settings::Setting;
+use crate::command::users::{Rules, UsersChange};
+use crate::consensus::Brought;
+use crate::keyspace::merge::{Item, Scope};
+use crate::keyspace::{Keyspace, Limits, Restore};
+use crate::node::fleet::merge::merge;
+use crate::rdb::FileReader;
+
+async fn change_users(node: &Node, change: UsersChange) {
+    let replies = node.execute(vec![change.into()]).await;
+    assert!(matches!(replies[0], Ok(Reply::Ok | Reply::Integer(1))), "{replies:?}");
+}
+
+async fn set_user(node: &Node, name: &'static str, rules: &'static str) {
+    let words: Vec<_> = rules.split(' ').map(Bytes::from).collect();
+    change_users(node, UsersChange::Set(name.into(), Rules::parse(&words).unwrap())).await;
+}
+
+/// Creates or changes a user, a library, a claim and a key of this name.
+async fn create(node: &Node, name: &'static str) {
+    set_user(node, name, "on >secret ~a:* +get (~b:* +set)").await;
+    let code =
+        format!("#!lua name={name}\nredis.register_function('{name}', function() return 1 end)");
+    let load = FunctionCommand::Load { code: code.into(), policy: Policy::Replace };
+    assert_eq!(node.command(load.into()).await, Ok(bulk(name)));
+    let claim = node.claim(name.as_bytes()).await.unwrap().unwrap();
+    claim.release(Some("save".into())).await.unwrap();
+    ask(node, &format!("SET {name} 1")).await;
+}
+
+async fn delete(node: &Node, name: &'static str) {
+    change_users(node, UsersChange::Delete(vec![name.into()])).await;
+    assert_eq!(ask(node, &format!("FUNCTION DELETE {name}")).await, Reply::Ok);
+    node.claim(name.as_bytes()).await.unwrap().unwrap().finish().await.unwrap();
+    ask(node, &format!("DEL {name}")).await;
+}
+
+/// Returns whether the user, the library, the claim and the key exist.
+async fn has(node: &Node, name: &str) -> [bool; 4] {
+    let library = ask(node, &format!("FCALL {name} 0")).await == Reply::Integer(1);
+    let claim = node.saved(name.as_bytes()).await.unwrap().is_some();
+    let key = ask(node, &format!("EXISTS {name}")).await == Reply::Integer(1);
+    [state(node).users().get(name.as_bytes()).is_some(), library, claim, key]
+}
+
+fn state(node: &Node) -> Keyspace {
+    node.consensus().with_state(Keyspace::fork)
+}
+
+fn copy_of(node: &Node) -> Brought {
+    let (formation, applied) = (node.consensus().formation().unwrap(), node.consensus().applied());
+    Brought {
+        formation,
+        applied,
+        since: 0,
+        keyspace: state(node),
+        is_replaced: false,
+        _guard: std::sync::Arc::default(),
+    }
+}
+
+/// Starts two clusters that never meet.
+async fn strangers() -> (Node, Node) {
+    let network = MemoryNetwork::new(1);
+    let start = async |number| {
+        let node = crate::node::tests::node(&network, number, &[], 1).await;
+        node.ready().await;
+        ask(&node, "QUORATE.UPGRADE").await;
+        node
+    };
+    (start(1).await, start(2).await)
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_healed_split_carries_what_is_new_and_revives_nothing() {
+    let mut world = World::new(&[1, 2, 3]);
+    world.config.cluster.lost_majority = LostMajority::Continue;
+    let nodes = world.fleet(&[1, 2, 3]).await;
+    let (loser, winner) = (&nodes[0], &nodes[1]);
+    for name in ["untouched", "touched", "revoked"] {
+        create(loser, name).await;
+    }
+    let (running, ending) = (loser.claim(b"running").await, loser.claim(b"revoked").await);
+    let (running, ending) = (running.unwrap().unwrap(), ending.unwrap().unwrap());
+    running.save("before".into()).await.unwrap();
+    world.cut(&[1], &[2, 3]);
+    wait("both sides serve", || formations(&nodes).len() == 2 && nodes.iter().all(is_ready)).await;
+    delete(winner, "untouched").await;
+    delete(winner, "touched").await;
+    create(loser, "touched").await;
+    create(loser, "new").await;
+    running.save("during".into()).await.unwrap();
+    ending.finish().await.unwrap();
+    delete(loser, "revoked").await;
+    assert_eq!(ask(loser, "QUORATE.SET key_max 1KiB").await, Reply::Ok);
+    world.network.heal();
+    wait("the merge ends", || names(loser, "conflict")).await;
+    assert!(names(loser, "4 conflict, such as user 'touched'"), "{:?}", loser.problems());
+    assert_eq!(has(winner, "new").await, [true; 4]);
+    assert_eq!(has(winner, "untouched").await, [false; 4]);
+    assert_eq!(has(winner, "touched").await, [false; 4]);
+    assert_eq!(has(winner, "revoked").await[..3], [false; 3]);
+    assert_eq!(winner.saved(b"running").await, Ok(Some("during".into())));
+    assert_eq!(winner.settings().get(Setting::KeyMax), 1024);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_later_copy_of_a_branch_brings_only_what_is_newer() {
+    let (winner, loser) = strangers().await;
+    create(&loser, "first").await;
+    let early = copy_of(&loser);
+    merge(&winner, &early).await;
+    assert_eq!(has(&winner, "first").await, [true; 4]);
+    let rules = |node| state(node).users().get(b"first").unwrap().describe(None);
+    assert_eq!(rules(&winner), rules(&loser));
+    delete(&winner, "first").await;
+    assert_eq!(winner.vacant(b"").next().now_or_never(), None, "the marker is hidden");
+    create(&loser, "second").await;
+    for copy in [&early, &copy_of(&loser), &early] {
+        merge(&winner, copy).await;
+        assert_eq!(has(&winner, "first").await, [false; 4]);
+    }
+    assert_eq!(has(&winner, "second").await, [true; 4]);
+    assert_eq!(winner.problems(), [""; 0]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn what_may_be_older_than_the_fork_is_never_carried_from_a_snapshot() {
+    let (winner, loser) = strangers().await;
+    create(&loser, "old").await;
+    let fork = state(&loser).revision();
+    ask(&loser, "SET new 1").await;
+    let mut restore = Restore::new(Limits::default());
+    state(&loser).snapshot().chunks().for_each(|chunk| restore.feed(&chunk).unwrap());
+    let scope = Scope { fork, ..Scope::default() };
+    let found = restore.finish().unwrap().difference(&state(&winner), scope);
+    assert_eq!(found.safe, [Item::Key(0, "new".into())].into());
+    let kinds = [Item::User, Item::Library, Item::Claim];
+    assert_eq!(found.conflicts, kinds.map(|kind| kind("old".into())).into());
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_opens_no_port_on_either_side() {
+    for closed_wins in [true, false] {
+        let (closed, open) = strangers().await;
+        set_user(&closed, "admin", "on >secret ~* &* +@all").await;
+        set_user(&closed, "default", "off").await;
+        set_user(&closed, "guest", "on nopass +ping").await;
+        set_user(&open, "intruder", "on >mine ~* +@all").await;
+        set_user(&open, "default", "on nopass").await;
+        let (winner, loser) = if closed_wins { (&closed, &open) } else { (&open, &closed) };
+        merge(winner, &copy_of(loser)).await;
+        let users = state(winner).users().clone();
+        assert!(!users.default_user().accepts(None, None) && users.get(b"admin").is_some());
+        let refused = if closed_wins { "intruder" } else { "guest" };
+        assert!(users.get(refused.as_bytes()).is_none() && names(winner, refused));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_merge_evicts_no_key_of_the_winner() {
+    for limited_wins in [true, false] {
+        let (winner, loser) = strangers().await;
+        let (limited, count) = if limited_wins { (&winner, 60) } else { (&loser, 120) };
+        let limit = "QUORATE.SET state_max 1MiB eviction_policy allkeys-lru";
+        assert_eq!(ask(limited, limit).await, Reply::Ok);
+        for number in 0..count {
+            ask(&winner, &format!("SETRANGE kept:{number} 10000 x")).await;
+            ask(&loser, &format!("SETRANGE brought:{number} 10000 x")).await;
+        }
+        merge(&winner, &copy_of(&loser)).await;
+        let keys = async |pattern| {
+            let Reply::Array(keys) = ask(&winner, pattern).await else { panic!("{pattern}") };
+            keys.len()
+        };
+        assert_eq!(keys("KEYS kept:*").await, count);
+        assert!(keys("KEYS brought:*").await > 30);
+        assert!(names(&winner, if limited_wins { "'brought:" } else { "cluster.state_max" }));
+    }
+}
+
+#[tokio::test]
+async fn a_replaced_copy_is_only_saved_and_a_failed_save_is_repeated() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut config = Config::default();
+    config.node.lock_dir = Some(folder.path().to_owned());
+    let start = || Node::start(config.clone());
+    let (winner, loser) = (start().await.unwrap(), start().await.unwrap());
+    tokio::join!(winner.ready(), loser.ready());
+    create(&loser, "old").await;
+    ask(&loser, "SET equal 1").await;
+    ask(&winner, "SET equal 1").await;
+    let copy = Brought { is_replaced: true, ..copy_of(&loser) };
+    let stem = format!("split-{}-{}-{}", copy.formation, copy.applied, winner.id());
+    let file = |ending| folder.path().join(&stem).with_added_extension(ending);
+    std::fs::create_dir(file("rdb")).unwrap();
+    tokio::join!(merge(&winner, &copy), async {
+        wait("the failure is named", || names(&winner, "cannot be saved")).await;
+        std::fs::remove_dir(file("rdb")).unwrap();
+    });
+    assert!(names(&winner, &stem));
+    assert_eq!(has(&winner, "old").await, [false; 4]);
+    let bytes = std::fs::read(file("rdb")).unwrap();
+    let mut keys = FileReader::new(&bytes[..]).unwrap();
+    assert_eq!(keys.next_key().unwrap().unwrap().key, "old");
+    assert!(keys.next_key().unwrap().is_none());
+    let text = std::fs::read_to_string(file("txt")).unwrap();
+    for line in [r#"ACL SETUSER "old" "reset" "on""#, "name=old\\n", r#"# claim "old" "save""#] {
+        assert!(text.contains(line), "{text}");
+    }
+    tokio::join!(winner.leave(), loser.leave());
+}
