@@ -53,7 +53,7 @@ pub(super) fn find(
     let is_named = |it: &&Running| name.is_none_or(|name| *name == it.name);
     let mut local = here.iter().filter(is_named).filter_map(|it| match &it.key {
         Key::Secret(secret) => Some((it, secret)),
-        Key::Tag(_) | Key::Unknown => None,
+        Key::Tags(_) | Key::Unknown => None,
     });
     let first = local.next();
     if let Some(url) = &environment.url
@@ -78,8 +78,8 @@ fn fleet(url: &str, name: Option<&Label>, here: &[Running]) -> Result<Target, Fa
     {
         return Err(Failure::Usage(format!("--cluster is '{name}', but the URL names '{own}'")));
     }
-    let (name, tag) = (url.cluster.as_ref().or(name).cloned(), url.secret.tag());
-    let has_secret = |it: &&Running| matches!(&it.key, Key::Tag(its) if *its == tag);
+    let (name, tags) = (url.cluster.as_ref().or(name).cloned(), url.secret.tags());
+    let has_secret = |it: &&Running| matches!(&it.key, Key::Tags(its) if its.iter().any(|tag| tags.contains(tag)));
     let is_named = |it: &&Running| name.as_ref().is_none_or(|name| *name == it.name);
     let matching: Vec<_> = here.iter().filter(has_secret).filter(is_named).collect();
     if matching.len() > 1 {

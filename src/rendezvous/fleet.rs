@@ -19,6 +19,7 @@ use super::copies::Copies;
 use super::journal::Journal;
 use super::place::MeetingPlace;
 use super::seat::Seat;
+use super::secrets::FleetFolder;
 use super::{Error, address};
 use crate::host::Place;
 use crate::node::config::{NodeConfig, Url};
@@ -37,7 +38,8 @@ pub(super) async fn start(
     mut config: Config,
     keep_state: Duration,
 ) -> Result<Node, Error> {
-    let place = open_place(folder, url, &mut config)?;
+    let folder = open_folder(folder, url, &mut config, keep_state).await?;
+    let place = folder.place.clone();
     let found = address::find(&url.seeds).await;
     let is_given = config.node.listen != NodeConfig::default().listen;
     let first = if is_given { config.node.listen } else { found };
@@ -52,6 +54,7 @@ pub(super) async fn start(
     let locks = place.locks(config.node.lock_dir.as_ref());
     let machine = FleetMachine::new(place, locks, url, keep_state);
     let node = Node::start_here(config, Some((Socket::Real(socket), machine))).await?;
+    folder.attach(&node);
     tracing::info!(fleet = %url, address = %node.address(), "seeking the fleet");
     if has_own_ports && first.port() != 0 && first != listen {
         tokio::spawn(keep_seed(node.clone(), first));
@@ -72,7 +75,7 @@ pub fn assemble_in_fleet<'a>(
     parts: Parts,
 ) -> BoxFuture<'a, Result<Node, Error>> {
     Box::pin(async move {
-        let place = open_place(folder, url, &mut config)?;
+        let place = open_folder(folder, url, &mut config, super::KEEP_STATE).await?.place;
         let locks = parts.locks.clone();
         let machine = FleetMachine::new(place, locks, url, super::KEEP_STATE);
         Ok(Box::pin(Node::put_together(config, parts, Some(machine))).await?)
@@ -80,12 +83,18 @@ pub fn assemble_in_fleet<'a>(
 }
 
 /// Applies `url` to `config`, and opens the fleet's folder on this machine.
-fn open_place(folder: &Path, url: &Url, config: &mut Config) -> Result<MeetingPlace, Error> {
+async fn open_folder(
+    outer: &Path,
+    url: &Url,
+    config: &mut Config,
+    keep_state: Duration,
+) -> Result<FleetFolder, Error> {
     url.apply(config);
     config.check().map_err(crate::node::StartError::Config)?;
-    let place = MeetingPlace::open(folder, &format!("{}.{}", config.cluster.id, url.secret.tag()))?;
-    config.node.lock_dir.get_or_insert_with(|| place.path().to_owned());
-    Ok(place)
+    let age_max = url.keep_state.unwrap_or(keep_state);
+    let folder = FleetFolder::open(outer, &config.cluster.id, &url.secret, age_max).await?;
+    config.node.lock_dir.get_or_insert_with(|| folder.place.path().to_owned());
+    Ok(folder)
 }
 
 /// Takes the port of the URL too, once its process has ended.

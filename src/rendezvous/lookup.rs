@@ -24,8 +24,8 @@ pub(crate) struct Running {
 pub(crate) enum Key {
     /// The secret itself, which the processes have made.
     Secret(Secret),
-    /// The tag of the secret in its URL.
-    Tag(String),
+    /// The tags of the secrets that its URLs have had.
+    Tags(Vec<String>),
     /// Nothing: the processes were given a secret or certificates.
     Unknown,
 }
@@ -45,11 +45,17 @@ fn read(outer: &Path, folder: &str) -> Option<Running> {
     let name = name.parse().ok()?;
     let place = MeetingPlace::open(outer, folder).ok()?;
     let key = match tag {
-        Some(tag) => Key::Tag(tag.to_owned()),
+        Some(_) => Key::Tags(place.tags()),
         None => place.secret().ok()?.map_or(Key::Unknown, Key::Secret),
     };
     let addresses = place.addresses().ok()?;
     (!addresses.is_empty()).then_some(Running { name, key, addresses })
+}
+
+/// Returns whether the folder of a cluster has a state that was stored recently.
+pub(crate) fn has_state(folder: &Path) -> bool {
+    let open = || MeetingPlace::open(folder.parent()?, folder.file_name()?.to_str()?).ok();
+    folder.is_dir() && open().is_some_and(|place| place.has_young_state(super::KEEP_STATE))
 }
 
 /// Binds any free UDP port, on the address by which this machine reaches `seeds`.

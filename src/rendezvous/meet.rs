@@ -125,6 +125,9 @@ impl Meeting<'_> {
 
     async fn form(&self) -> Result<Node, Error> {
         let secret = self.needs_secret.then(|| self.place.secret_or_new()).transpose()?;
+        if let Some(backup) = &self.config.node.restore {
+            return self.form_from(Some(backup.clone()), secret).await;
+        }
         self.save_journals().await?;
         let Some(saved) = self.place.saved(self.keep_state)? else {
             self.place.remove_journals(|_| true).await;
@@ -183,6 +186,10 @@ impl Meeting<'_> {
     }
 
     async fn join(&self, members: &Members) -> Result<Option<Node>, Error> {
+        if self.config.node.restore.is_some() {
+            let what = "the cluster is running; stop all its processes before a restore".to_owned();
+            return Err(Error::Foreign { folder: self.place.path().to_owned(), what });
+        }
         let secret = if self.needs_secret { self.place.secret()? } else { None };
         if self.needs_secret && secret.is_none() {
             // A member will write it again.

@@ -33,6 +33,7 @@ mod meet;
 mod place;
 mod saved;
 mod seat;
+mod secrets;
 #[cfg(test)]
 mod tests;
 
@@ -258,7 +259,6 @@ fn fit(mut config: Config, name: Label, place: &MeetingPlace) -> Result<Config, 
     for (key, is_given) in [
         ("node.seeds", !node.seeds.is_empty()),
         ("node.data_dir", node.data_dir.is_some()),
-        ("restore", node.restore.is_some()),
         ("cluster.bootstrap_expect", cluster.bootstrap_expect != 1),
         ("cluster.join_only", cluster.join_only),
         ("node.vote", !node.vote),

@@ -167,7 +167,6 @@ impl MeetingPlace {
     }
 
     /// Lists the addresses of the living processes, and removes no file.
-    #[cfg(feature = "admin")]
     pub(super) fn addresses(&self) -> Result<Vec<SocketAddr>, Error> {
         let mut addresses = std::collections::BTreeSet::new();
         for name in self.0.names()? {

@@ -34,7 +34,11 @@ pub enum Credentials {
 
 /// At least 32 bytes that all nodes of a cluster share and no outsider knows.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Secret(Vec<u8>);
+pub struct Secret {
+    bytes: Vec<u8>,
+    /// The second secret of a URL, which is accepted too.
+    second: Option<Box<Self>>,
+}
 
 impl Secret {
     /// The fewest bytes a secret may have. A node shows a certificate signed with it to anyone who asks, so that a
@@ -46,7 +50,7 @@ impl Secret {
     /// Makes a secret from 32 random bytes.
     #[must_use]
     pub fn generate(random: [u8; 32]) -> Self {
-        Self(random.to_vec())
+        Self { bytes: random.to_vec(), second: None }
     }
 
     /// Makes a secret from bytes.
@@ -68,7 +72,7 @@ impl Secret {
                 Self::LENGTH_MAX
             )));
         }
-        Ok(Self(bytes.to_vec()))
+        Ok(Self { bytes: bytes.to_vec(), second: None })
     }
 
     /// Reads the text form: hexadecimal digits, two for each byte. Blanks and a pair of quotes around them are ignored.
@@ -96,9 +100,23 @@ impl Secret {
         Self::from_bytes(&bytes.ok_or_else(wrong)?)
     }
 
+    /// Returns this secret with another one that is accepted too.
+    pub(crate) fn with_second(self, second: Self) -> Self {
+        Self { second: Some(Box::new(second)), ..self }
+    }
+
+    pub(crate) fn second(&self) -> Option<&Self> {
+        self.second.as_deref()
+    }
+
+    /// Returns the tag of this secret, and that of the second one.
+    pub(crate) fn tags(&self) -> Vec<String> {
+        std::iter::once(self).chain(self.second()).map(Self::tag).collect()
+    }
+
     /// Gives eight hexadecimal digits that tell secrets apart and reveal nothing of them.
     pub(crate) fn tag(&self) -> String {
-        let [a, b, c, d, ..] = super::tls::derive(&self.0, "quorate tag v1", b"");
+        let [a, b, c, d, ..] = super::tls::derive(&self.bytes, "quorate tag v1", b"");
         format!("{:08x}", u32::from_be_bytes([a, b, c, d]))
     }
 
@@ -123,20 +141,20 @@ impl Secret {
     #[must_use]
     pub fn to_text(&self) -> String {
         use fmt::Write as _;
-        self.0.iter().fold(String::new(), |mut text, byte| {
+        self.bytes.iter().fold(String::new(), |mut text, byte| {
             write!(text, "{byte:02x}").expect("writing to a string cannot fail");
             text
         })
     }
 
     pub(super) fn as_bytes(&self) -> &[u8] {
-        &self.0
+        &self.bytes
     }
 }
 
 impl fmt::Debug for Secret {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Secret({} bytes)", self.0.len())
+        write!(f, "Secret({} bytes)", self.bytes.len())
     }
 }
 

@@ -169,6 +169,11 @@ impl<R, H> File<R, H> {
             (None, None) => Secret::generate(random),
         };
         let previous = cluster.secret_file_previous.as_ref().map(read).transpose()?;
+        if previous.is_some() && current.second().is_some() {
+            let (one, other) = ("cluster.secret_file_previous", "a second secret in the URL");
+            return Err(Error::Both { one, other });
+        }
+        let previous = previous.or_else(|| current.second().cloned());
         Ok(Credentials::Secret { current, previous })
     }
 

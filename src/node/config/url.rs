@@ -24,8 +24,10 @@ const SHOWN_MAX: usize = 40;
 /// The setting with which the processes of many machines find each other.
 ///
 /// ```text
-/// quorate://SECRET@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value[&option=value]...]
+/// quorate://SECRET[,SECRET]@HOST[:7370][,HOST[:PORT]]...[/CLUSTER][?option=value[&option=value]...]
 /// ```
+///
+/// A node shows the first secret and accepts both, so that a fleet can change its secret.
 ///
 /// ```
 /// use quorate::node::config::Url;
@@ -64,6 +66,17 @@ fn shown(word: &str) -> String {
     format!("'{}'", word.escape_debug())
 }
 
+/// Parses `SECRET[,SECRET]`.
+fn secrets(text: &str) -> Result<Secret, Error> {
+    let parse =
+        |text, which| Secret::from_text(text).map_err(|error| wrong(format!("{which}{error}")));
+    match text.split(',').collect::<Vec<_>>()[..] {
+        [only] => parse(only, ""),
+        [first, second] => Ok(parse(first, "")?.with_second(parse(second, "the second ")?)),
+        _ => Err(wrong("it has more than two secrets")),
+    }
+}
+
 /// Reads `HOST[:PORT]`. An IPv6 address needs brackets only before a port.
 fn seed(text: &str) -> Result<String, Error> {
     if let Ok(address) = text.parse::<Ipv6Addr>() {
@@ -98,7 +111,7 @@ impl FromStr for Url {
             .ok_or_else(|| wrong(format!("it does not begin with {SCHEME}; {FORM}")))?;
         let (secret, rest) =
             rest.split_once('@').ok_or_else(|| wrong(format!("it has no SECRET@; {FORM}")))?;
-        let secret = Secret::from_text(secret).map_err(|error| wrong(error.to_string()))?;
+        let secret = secrets(secret)?;
         let (rest, options) = rest.split_once('?').unwrap_or((rest, ""));
         let (hosts, cluster) = rest.split_once('/').unwrap_or((rest, ""));
         let hosts: Vec<_> =
@@ -285,6 +298,8 @@ mod tests {
             (format!("quorate://a@{secret}"), "hexadecimal"),
             ("quorate://c0ffee11@a".to_owned(), "32 bytes"),
             (format!("quorate://{secret}@"), "0 hosts"),
+            (format!("quorate://{secret},c0ffee11@a"), "the second secret"),
+            (format!("quorate://{secret},{secret},{secret}@a"), "more than two"),
             (format!("quorate://{secret}@{secret}"), "64 bytes"),
             (format!("quorate://{secret}@a:0"), "port"),
             (format!("quorate://{secret}@a b"), "DNS name"),

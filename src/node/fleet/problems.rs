@@ -64,7 +64,7 @@ impl Node {
     }
 
     /// Shows something that has happened as a problem for a while.
-    pub(super) fn show_problem(&self, text: String) {
+    pub(crate) fn show_problem(&self, text: String) {
         *self.0.fleet.problems.happened.lock() = Some((text, Instant::now()));
     }
 }

@@ -5,6 +5,7 @@
 mod fleet;
 mod kills;
 mod restarts;
+mod secrets;
 mod unreadable;
 
 use std::collections::BTreeSet;
