@@ -16,7 +16,33 @@ const CHOICE: &str = "Without --http, --url or --cluster, this asks the fleet of
 #[command(name = "quorate", version, about = "Inspect, back up and recover a quorate cluster")]
 pub(super) struct Arguments {
     #[command(subcommand)]
-    pub(super) command: Command,
+    pub(super) command: AnyCommand,
+}
+
+/// The commands of `npx quorate`. [`Command`] is public and exhaustive, so it cannot grow.
+#[derive(Debug, Subcommand)]
+pub(super) enum AnyCommand {
+    #[command(flatten)]
+    Basic(Command),
+    /// Replace the state of a stopped cluster with a backup
+    Restore(Restore),
+}
+
+/// The arguments of `restore`.
+#[derive(Clone, Debug, Args)]
+pub struct Restore {
+    /// A file of `quorate backup`, or an RDB file
+    #[arg(value_name = "FILE")]
+    pub(super) file: PathBuf,
+    /// The URL of a fleet. Other users can read a command line, so prefer the environment variable [default: QUORATE_URL]
+    #[arg(long, value_name = "URL")]
+    pub(super) url: Option<String>,
+    /// The name of a cluster on this machine, or that of the fleet if its URL has none
+    #[arg(long, value_name = "NAME", alias = "rendezvous")]
+    pub(super) cluster: Option<Label>,
+    /// The configuration file of the cluster's nodes, if they have one
+    #[arg(long, value_name = "FILE")]
+    pub(super) config: Option<PathBuf>,
 }
 
 /// The commands.

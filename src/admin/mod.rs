@@ -1,6 +1,6 @@
-//! An operator's commands: `status`, `doctor`, `keygen`, `backup` and `recover`.
+//! An operator's commands: `status`, `doctor`, `keygen`, `backup`, `restore` and `recover`.
 //!
-//! Owns them for both the `quorate` program and `npx quorate`. Starts no node. Invariant: wrong usage is [`Failure::Usage`], whatever
+//! Owns them for both the `quorate` program and `npx quorate`. Only `restore` starts a node. Invariant: wrong usage is [`Failure::Usage`], whatever
 //! else goes wrong is [`Failure::Fatal`], and each is one line on standard error.
 
 mod arguments;
@@ -10,6 +10,7 @@ mod doctor;
 mod fleet;
 pub mod http;
 mod recover;
+mod restore;
 mod status;
 mod target;
 #[cfg(test)]
@@ -19,7 +20,7 @@ use std::io::{self, Write};
 
 use clap::Parser;
 
-pub use self::arguments::{Backup, Command, Doctor, Keygen, Recover, Status};
+pub use self::arguments::{Backup, Command, Doctor, Keygen, Recover, Restore, Status};
 use crate::node::StartError;
 use crate::node::config::Url;
 use crate::rendezvous;
@@ -76,6 +77,15 @@ impl Command {
             Self::Status(flags) => answer(&status::status(flags)?),
             Self::Recover(flags) => answer(&recover::recover(flags)?),
             Self::Backup(flags) => answer(&backup::backup(flags)?),
+        }
+    }
+}
+
+impl arguments::AnyCommand {
+    fn run(&self) -> Result<(), Failure> {
+        match self {
+            Self::Basic(command) => command.run(),
+            Self::Restore(restore) => restore.run(),
         }
     }
 }

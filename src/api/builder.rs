@@ -46,6 +46,7 @@ pub struct Builder {
     is_alone: bool,
     folder: Option<PathBuf>,
     keep_state: Option<Duration>,
+    restore: Option<PathBuf>,
     http: Option<SocketAddr>,
     redis: Option<SocketAddr>,
     http_tls: Option<Tls>,
@@ -152,6 +153,15 @@ impl Builder {
         self
     }
 
+    /// Starts the cluster from a backup or an RDB file, which replaces its stored state.
+    ///
+    /// The start fails while the cluster is running. Use this for one start of one process, and
+    /// start the others as usual.
+    pub fn restore(mut self, path: impl Into<PathBuf>) -> Self {
+        self.restore = Some(path.into());
+        self
+    }
+
     /// Starts the node, and returns when it is ready. A node of a fleet waits until it finds the others; meanwhile its log and its
     /// page say what it waits for. End it with [`Node::leave`], which also closes its ports.
     ///
@@ -202,6 +212,7 @@ impl Builder {
     async fn begin(self) -> Result<Node> {
         let Self { mut config, cluster, url, is_alone, folder, keep_state, mistake, .. } = self;
         mistake.map_or(Ok(()), Err)?;
+        config.node.restore = self.restore.or(config.node.restore);
         if let Some(name) = cluster {
             config.cluster.id = name.parse().map_err(rendezvous::Error::Name)?;
         }

@@ -42,6 +42,8 @@ pub(crate) enum Command {
     Dev(Dev),
     #[command(flatten)]
     Admin(quorate::admin::Command),
+    /// Replace the state of a stopped cluster with a backup
+    Restore(quorate::admin::Restore),
     /// Migrate from a running Redis to the cluster, or back, without downtime
     Follow(Box<Follow>),
     /// Check a configuration file and say what is wrong with it

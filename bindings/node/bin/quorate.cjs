@@ -1,5 +1,5 @@
 #!/usr/bin/env node
-// `npx quorate`: status, doctor, keygen, backup and recover.
+// `npx quorate`: status, doctor, keygen, backup, restore and recover.
 // Owns: the exit code. Does not own: the commands, which the addon shares with the `quorate` program.
 "use strict";
 

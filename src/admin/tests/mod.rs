@@ -10,7 +10,7 @@ use clap::Parser;
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
-use super::arguments::{Arguments, Choice};
+use super::arguments::{AnyCommand, Arguments, Choice};
 use super::connection::Connection;
 use super::fleet::Wanted;
 use super::target::Environment;
@@ -85,6 +85,11 @@ fn any_port() -> SocketAddr {
 }
 
 fn parse(line: &str) -> Result<Command, clap::Error> {
+    let AnyCommand::Basic(command) = parse_any(line)? else { panic!("{line}") };
+    Ok(command)
+}
+
+fn parse_any(line: &str) -> Result<AnyCommand, clap::Error> {
     Arguments::try_parse_from(format!("quorate {line}").split_whitespace()).map(|it| it.command)
 }
 
@@ -153,6 +158,8 @@ fn fleet_is_found_by_its_url_and_backed_up() {
     assert!(machine.refusal("--cluster chess").contains("set QUORATE_URL"));
     machine.environment.url = Some(url.clone());
     assert_eq!(machine.status("")["cluster"]["id"], "chess", "the name is known on this machine");
+    let both = url.replace('@', &format!(",{}@", "6f".repeat(32)));
+    assert_eq!(machine.status(&format!("--url {both}"))["cluster"]["id"], "chess");
 
     let url = url.replace(&seed.to_string(), &node.address().to_string());
     assert!(elsewhere.refusal(&format!("--url {url}")).contains("--cluster"));
@@ -227,4 +234,39 @@ fn an_observer_is_chosen_only_if_its_log_is_newer() {
     };
     assert!(progress(Role::Follower, 100) > progress(Role::Observer, 100));
     assert!(progress(Role::Observer, 101) > progress(Role::Follower, 100));
+}
+
+#[test]
+fn restore_replaces_the_state_of_a_stopped_cluster() {
+    let machine = Machine::new();
+    let file = machine.folder.path().join("backup").display().to_string();
+    let restore = |words: String| {
+        let Ok(AnyCommand::Restore(it)) = parse_any(&format!("restore {words}")) else { panic!() };
+        it.restore(&machine.environment).unwrap_or_else(|failure| failure.text().to_owned())
+    };
+    let value_at_next_start = |options| {
+        let node = machine.start("chess", "b", options);
+        let value = machine.run(&node, &["GET", "k"]);
+        machine.runtime.block_on(node.leave());
+        value
+    };
+    let node = machine.start("chess", "a", Options::default());
+    machine.run(&node, &["SET", "k", "saved"]);
+    let Ok(Command::Backup(flags)) = parse(&format!("backup {file}")) else { panic!("{file}") };
+    backup::write(&machine.connect("", Wanted::Any).unwrap(), &flags).unwrap();
+    machine.run(&node, &["SET", "k", "later"]);
+    assert!(restore(file.clone()).contains("--cluster"));
+    assert!(restore(format!("{file} --cluster chess")).contains("is running"));
+    machine.runtime.block_on(node.leave());
+    assert!(restore(format!("{file}.missing --cluster chess")).contains("backup.missing"));
+    assert_eq!(value_at_next_start(Options::default()), Reply::Bulk("later".into()));
+    assert!(restore(format!("{file} --cluster chess")).starts_with("restored 1 keys"));
+    assert_eq!(value_at_next_start(Options::default()), Reply::Bulk("saved".into()));
+
+    let seed = UdpSocket::bind(any_port()).unwrap().local_addr().unwrap();
+    let url = keygen(Some(&format!("{seed}/chess"))).unwrap().trim().to_owned();
+    assert!(restore(format!("{file} --url {url}?keep_state=0s")).contains("keep_state=0s"));
+    assert!(restore(format!("{file} --url {url}")).starts_with("restored 1 keys"));
+    let fleet = Options::default().url(url.parse().unwrap());
+    assert_eq!(value_at_next_start(fleet), Reply::Bulk("saved".into()));
 }

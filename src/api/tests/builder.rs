@@ -93,3 +93,22 @@ async fn mistake_is_named_by_the_start() {
         assert!(error.kind() == ErrorKind::Config && error.to_string().contains(named), "{error}");
     }
 }
+
+#[tokio::test]
+async fn restore_starts_from_a_file_unless_the_cluster_runs() -> Result<()> {
+    let folder = tempfile::tempdir().unwrap();
+    let (builder, file) = (Node::builder().folder(folder.path()), folder.path().join("dump.rdb"));
+    let first = builder.clone().start().await?;
+    first.db().set("n", 41).await?;
+    let snapshot = first.consensus().with_state(crate::keyspace::Keyspace::snapshot);
+    std::fs::write(&file, snapshot.redis_file().collect::<Vec<_>>().concat()).unwrap();
+    first.db().set("n", 0).await?;
+    assert_eq!(builder.clone().restore(&file).start().await.unwrap_err().kind(), ErrorKind::Config);
+    first.leave().await;
+    for (builder, count) in [(builder.clone().restore(&file), 42), (builder, 43)] {
+        let node = builder.start().await?;
+        assert_eq!(node.db().incr("n").await?, count);
+        node.leave().await;
+    }
+    Ok(())
+}

@@ -1,0 +1,80 @@
+//! `quorate restore`: replaces the stored state of a stopped cluster with a backup.
+//!
+//! Starts a node from the file and lets it leave, which stores the state for the next process.
+//! Invariant: it succeeds only if the state is stored, or another node has taken it over.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use super::arguments::Restore;
+use super::target::{self, Environment};
+use super::{Failure, answer, runtime};
+use crate::adapters::Ports;
+use crate::keyspace::Keyspace;
+use crate::node::Config;
+use crate::rendezvous::{Options, lookup};
+
+impl Restore {
+    /// Runs the command, and writes its answer to standard output. Blocks, so it must not be called
+    /// on a Tokio runtime.
+    ///
+    /// # Errors
+    /// When the file cannot be read, the cluster is running, or the state cannot be stored.
+    pub fn run(&self) -> Result<(), Failure> {
+        answer(&self.restore(&Environment::read())?)
+    }
+
+    pub(super) fn restore(&self, environment: &Environment) -> Result<String, Failure> {
+        let mut config = self.config.as_deref().map(read_config).transpose()?.unwrap_or_default();
+        config.node.restore = Some(self.file.clone());
+        // The locks then lie beside the state, which shows where that is.
+        config.node.lock_dir = None;
+        let is_durable = config.node.data_dir.is_some();
+        let options = self.options(environment, is_durable)?;
+        let name = self.cluster.as_ref().unwrap_or(&config.cluster.id).to_string();
+        let runtime = runtime()?;
+        let started = runtime.block_on(options.start(&name, config));
+        let node = started.map_err(|error| Failure::of_meeting(&error))?;
+        let sizes = node.consensus().with_state(Keyspace::sizes);
+        let keys: usize = sizes.iter().map(|size| size.keys).sum();
+        runtime.block_on(node.leave());
+        let done = format!("restored {keys} keys into the cluster '{}'", node.config().cluster.id);
+        if is_durable || node.consensus().is_relieved() {
+            return Ok(format!("{done}\n"));
+        }
+        let folder = node.config().node.lock_dir.clone().unwrap_or_default();
+        let shown = folder.display();
+        if !lookup::has_state(&folder) {
+            return Err(Failure::Fatal(format!(
+                "cannot store the state in {shown}: the disk is full, or the state exceeds 1 GiB"
+            )));
+        }
+        Ok(format!(
+            "{done}, in {shown}\nStart a process on this machine first, within keep_state (10 minutes by default).\n"
+        ))
+    }
+
+    fn options(&self, environment: &Environment, is_durable: bool) -> Result<Options, Failure> {
+        let options = Options::default().folder(&environment.folder).local();
+        let usage = |text: &str| Err(Failure::Usage(text.to_owned()));
+        let Some(url) = self.url.as_ref().or(environment.url.as_ref()) else {
+            if self.cluster.is_none() && self.config.is_none() {
+                return usage(
+                    "set QUORATE_URL, or give --url or --cluster; a cluster without a name is called 'quorate'",
+                );
+            }
+            return Ok(options);
+        };
+        let url = target::find(Some(url), self.cluster.as_ref(), environment)?.url;
+        if !is_durable && url.keep_state.is_some_and(|time| time.is_zero()) {
+            return usage("with keep_state=0s the restored state would end with this command");
+        }
+        Ok(options.url(url))
+    }
+}
+
+fn read_config(path: &Path) -> Result<Config, Failure> {
+    let wrong = |why: &dyn Display| Failure::Usage(format!("{}: {why}", path.display()));
+    let text = std::fs::read_to_string(path).map_err(|error| wrong(&error))?;
+    Ok(Ports::read(&text).map_err(|error| wrong(&error))?.0)
+}
