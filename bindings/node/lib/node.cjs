@@ -198,6 +198,12 @@ class Node extends Commands {
     return this.handle.status();
   }
 
+  /** Gives the lead and the vote to processes that stay, and keeps serving. @returns {Promise<void>} */
+  async drain() {
+    const { shared } = this.handle;
+    await shared.ask((call) => shared.native.drain(call));
+  }
+
   /** Ends what is under way, hands over, and leaves; a node that others in this process use goes on. */
   leave() {
     return this.handle.leave();

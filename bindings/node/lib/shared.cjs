@@ -10,6 +10,7 @@ const { QuorateError } = require("./error.cjs");
 const { Handle } = require("./handle.cjs");
 const { NativeNode } = require("./native.cjs");
 const { warnOfOtherProject } = require("./projects.cjs");
+const { shutdown } = require("./shutdown.cjs");
 
 /** The kinds of what comes from the addon, as `src/port.rs` numbers them. */
 const [ANSWER, FAILURE, MESSAGE, LOST, EVENT, REQUEST, STREAM] = [0, 1, 2, 3, 4, 5, 6];
@@ -74,6 +75,12 @@ class Shared {
     this.left = undefined;
     this.isGone = false;
     this.hold = setInterval(() => {}, FOREVER_MS).unref();
+    shutdown.add(this);
+  }
+
+  /** Begins to give the lead and the vote away. Nothing waits for the answer, so this does not keep the event loop alive. */
+  beginDrain() {
+    if (!this.left) this.native.drain(this.next());
   }
 
   /** Starts another node for the same handles, after this shared one has left. */
@@ -179,6 +186,7 @@ class Shared {
   }
 
   forget() {
+    shutdown.delete(this);
     if (nodes.get(this.key) === this) nodes.delete(this.key);
   }
 
@@ -198,7 +206,7 @@ class Shared {
     this.left ??= (async () => {
       this.forget();
       await this.settle([...this.handles]);
-      await within(LEAVE_MAX_MS, this.ask((call) => this.native.leave(call)));
+      await within(LEAVE_MAX_MS, this.ask((call) => this.native.leave(call, shutdown.hasCrashed)));
       this.isGone = true;
       // What was asked while it left may have had its effect or not; nobody will say.
       for (const number of [...this.calls.keys()]) this.take(number).reject(stopped());

@@ -183,9 +183,24 @@ impl NativeNode {
     /// # Errors
     /// When there are no threads for it.
     #[napi]
-    pub fn leave(&self, call: u32) -> Result<()> {
-        self.with_node(call, async |node| {
+    pub fn leave(&self, call: u32, has_crashed: Option<bool>) -> Result<()> {
+        self.with_node(call, async move |node| {
+            if has_crashed == Some(true) {
+                node.note_crash();
+            }
             node.leave().await;
+            Value::Null
+        })
+    }
+
+    /// Gives the lead and the vote away, and keeps serving.
+    ///
+    /// # Errors
+    /// When there are no threads for it.
+    #[napi]
+    pub fn drain(&self, call: u32) -> Result<()> {
+        self.with_node(call, async |node| {
+            node.drain().await;
             Value::Null
         })
     }
@@ -295,7 +310,10 @@ fn leave_with_thread(env: &Env, mut stage: watch::Receiver<Stage>) -> Result<()>
         tokio::select! {
             biased;
             () = node.ends() => {}
-            _ = ended => node.leave().await,
+            _ = ended => {
+                node.note_crash();
+                node.leave().await;
+            }
         }
     });
     Ok(())

@@ -37,6 +37,19 @@ test("no signal is handled", async () => {
   assert.deepEqual(await run(program), { code: "SIGTERM", out: "0,0,0", err: "" });
 });
 
+for (const [what, listen] of [
+  ["was removed", `process.on("SIGTERM", last); await n.get("a"); process.off("SIGTERM", last);`],
+  ["was removed with all others", `process.on("SIGTERM", last); await n.get("a"); process.removeAllListeners("SIGTERM");`],
+  ["acts only if it is the only one", `process.prependListener("SIGTERM", last);`],
+]) {
+  test(`a signal ends a process whose listener ${what}`, async () => {
+    const program = `const n = await Node.start({ alone: true }); setInterval(() => {}, 1e6);
+      const last = () => process.listenerCount("SIGTERM") === 1 && process.off("SIGTERM", last).kill(process.pid, "SIGTERM");
+      setTimeout(() => process.exit(3), 15_000); ${listen} await n.get("a"); process.kill(process.pid, "SIGTERM");`;
+    assert.deepEqual(await run(program), { code: "SIGTERM", out: "", err: "" });
+  });
+}
+
 test("what cannot start rejects, and may be tried again", async () => {
   const program = `import { createSocket } from "node:dgram";
     const s = createSocket("udp4"); await new Promise((r) => s.bind(0, "127.0.0.1", r));

@@ -13,6 +13,8 @@ let held;
 const own = {
   listen: (topic) => presence.subscribe(topic, (data) => received.push([topic, data])).then(() => true),
   received: () => received,
+  /** @param {NodeJS.Signals} signal */
+  survive: (signal) => void process.once(signal, () => {}),
   addresses: () => presence.ports.addresses(),
   publishMany(topics, count) {
     for (let at = 0; at < count; at += 1) presence.publish(topics[at % topics.length], at);

@@ -101,6 +101,11 @@ function localNode(missing) {
       this.answer(call, () => null);
     }
 
+    /** @param {number} call */
+    drain(call) {
+      this.answer(call, () => null);
+    }
+
     leave(call) {
       this.answer(call, () => this.keys.end() ?? null);
     }

@@ -1,0 +1,48 @@
+// What makes a process give its vote away before it leaves, and what its leave means for its claims.
+import assert from "node:assert/strict";
+import { test } from "node:test";
+import { Node } from "quorate";
+import { cluster, until } from "./cluster.mjs";
+
+/** @param {import("./cluster.mjs").Member} member @param {NodeJS.Signals} name */
+const signal = (member, name) => member.call("survive", name).then(() => member.child.kill(name));
+
+/** @type {Record<string, (member: import("./cluster.mjs").Member) => Promise<unknown>>} */
+const CAUSES = {
+  "a call": (member) => member.call("node.drain"),
+  SIGTERM: (member) => signal(member, "SIGTERM"),
+  SIGINT: (member) => signal(member, "SIGINT"),
+  "the shutdown of Colyseus": (member) => member.call("listen", "p:own").then(() => member.call("presence.hdel", "roomcount", "own")),
+};
+
+for (const [cause, begin] of Object.entries(CAUSES)) {
+  test(`after ${cause} a process serves without a vote`, async (t) => {
+    const [old, next] = await cluster(t, 2);
+    await next.call("presence.hdel", "roomcount", "another");
+    await begin(old);
+    await until("the other process votes alone", async () => {
+      const { voters, node } = await next.call("node.status");
+      return voters.join() === node.id;
+    });
+    assert.equal(await old.call("node.incr", "n"), 1);
+    assert.equal(await old.kill("SIGTERM"), "SIGTERM");
+  });
+}
+
+test("a leave counts against a claim's state only after an uncaught exception", async (t) => {
+  const secret = "5e".repeat(32);
+  const first = await Node.start({ secret, seeds: [] });
+  t.after(() => first.leave());
+  const seeds = [(await first.status()).node.address];
+  for (const hasCrashed of [false, true]) {
+    const [name, claims] = [`auction:${hasCrashed}`, []];
+    await (await first.claim(name)).release("120");
+    if (hasCrashed) process.emit("uncaughtExceptionMonitor", new Error("a bad state"));
+    while (claims.length < 5) {
+      const owner = await Node.start({ secret, seeds });
+      claims.push(await owner.claim(name));
+      await owner.leave();
+    }
+    assert.equal((await first.claim(name)).givenUp, hasCrashed);
+  }
+});
