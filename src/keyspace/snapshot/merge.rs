@@ -158,12 +158,14 @@ impl Comparison<'_> {
             }
             let is_safe = if name == DEFAULT {
                 // Otherwise the ports of the yielding side would open.
-                !needs_login(default) && self.is_unseen(stamp.changed)
+                let closes = self.fork > 0 && needs_login(&user) && !needs_login(default);
+                (is_open || closes) && self.is_unseen(stamp.changed)
             } else {
-                is_trusted && winner.users.get(&name).is_none() && self.is_unseen(stamp.created)
+                let is_new = winner.users.get(&name).is_none() && self.is_unseen(stamp.created);
+                is_new && is_trusted && needs_login(&user)
             };
             // Nodes apply their users file themselves, unless the winner has moved on from it.
-            self.add(Item::User(name), is_safe && needs_login(&user) && !user.is_configured);
+            self.add(Item::User(name), is_safe && !user.is_configured);
         }
     }
 

@@ -165,6 +165,17 @@ async fn a_merge_opens_no_port_on_either_side() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn a_default_user_without_rights_gains_none() {
+    let (limited, other) = strangers().await;
+    set_user(&limited, "default", "-@all").await;
+    merge(&other, &copy_of(&limited)).await;
+    assert!(!state(&other).users().default_user().is_unrestricted());
+    set_user(&other, "default", ">mine +@all").await;
+    merge(&limited, &copy_of(&other)).await;
+    assert!(!state(&limited).users().default_user().is_unrestricted());
+}
+
+#[tokio::test(start_paused = true)]
 async fn a_merge_evicts_no_key_of_the_winner() {
     for limited_wins in [true, false] {
         let (winner, loser) = strangers().await;
