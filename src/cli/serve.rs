@@ -61,8 +61,9 @@ pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Re
         };
         // A node whose bridge has failed is sound, and may have a vote to hand over.
         let why = signals.unless(living).await.transpose()?;
+        let node = running.node.clone();
         signals.unless(running.leave()).await.ok_or_else(in_haste)?;
-        why.map_or(Ok(()), |why| Err(Failure::Fatal(why)))
+        why.or_else(|| node.unsaved()).map_or(Ok(()), |why| Err(Failure::Fatal(why)))
     })
 }
 

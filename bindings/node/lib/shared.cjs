@@ -206,7 +206,9 @@ class Shared {
     this.left ??= (async () => {
       this.forget();
       await this.settle([...this.handles]);
-      await within(LEAVE_MAX_MS, this.ask((call) => this.native.leave(call, shutdown.hasCrashed)));
+      const left = this.ask((call) => this.native.leave(call, shutdown.hasCrashed));
+      // The exit code is set last, because Colyseus ends with `process.exit(0)`.
+      await within(LEAVE_MAX_MS, left.then((isUnsaved) => isUnsaved && process.once("exit", () => (process.exitCode ||= 1))));
       this.isGone = true;
       // What was asked while it left may have had its effect or not; nobody will say.
       for (const number of [...this.calls.keys()]) this.take(number).reject(stopped());

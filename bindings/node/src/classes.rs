@@ -178,7 +178,7 @@ impl NativeNode {
         })
     }
 
-    /// Hands over, ends the session and leaves the cluster.
+    /// Hands over, ends the session and leaves the cluster. Answers `true` if the state is not saved.
     ///
     /// # Errors
     /// When there are no threads for it.
@@ -189,7 +189,7 @@ impl NativeNode {
                 node.note_crash();
             }
             node.leave().await;
-            Value::Null
+            Value::Boolean(node.unsaved().is_some())
         })
     }
 

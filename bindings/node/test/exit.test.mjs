@@ -60,3 +60,14 @@ test("what cannot start rejects, and may be tried again", async () => {
     console.log(await new ClusterPresence(options).set("a", 1));`;
   assert.deepEqual(await run(program), { code: 0, out: "CONFIG\nCONFIG\nnull", err: "" });
 });
+
+test("a process that cannot save the state exits with 1", async () => {
+  const program = `import fs from "node:fs"; import os from "node:os";
+    const folder = (process.env.QUORATE_RENDEZVOUS = fs.mkdtempSync(os.tmpdir() + "/unsaved-"));
+    const n = await Node.start({ cluster: "unsaved" });
+    fs.mkdirSync(folder + "/unsaved/state.new");
+    await n.leave(); fs.rmSync(folder, { recursive: true }); process.exit(0);`;
+  const { code, err } = await run(program);
+  assert.equal(code, 1);
+  assert.match(err, /the state is not saved/);
+});
