@@ -181,11 +181,11 @@ pub(super) async fn resume(
     let (replica, from) = (&shared.replica, plan.copy.formation());
     let _founding = shared.promises.founding.lock().await;
     if !from.is_some() {
-        // The file names no history. It is older than a cluster that began while it lay there.
-        let age = shared.census.surroundings.lock().keep_state;
-        let age = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
+        // The file names no history. It is older than an empty cluster that began without it.
+        let serving = view.others.iter().filter(|it| it.report.leader.is_some());
+        let dates = serving.filter_map(|it| it.report.formation?.founded_at().checked_sub(1));
         next = FormationId::founded(
-            replica.clock.now().as_millis().saturating_sub(age),
+            dates.fold(replica.clock.now().as_millis(), u64::min),
             replica.draw(),
         );
     }
