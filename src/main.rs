@@ -15,13 +15,13 @@ use crate::cli::Failure;
 use crate::cli::arguments::{Arguments, Command};
 
 /// glibc's keeps much of what snapshots and cuts have it take for a moment, and a node that runs for long grows by that.
-#[cfg(all(feature = "jemalloc", not(target_env = "msvc")))]
+#[cfg(all(feature = "jemalloc", not(windows)))]
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Has the allocator give memory back by itself: threads that rest would keep what they have freed.
 fn give_memory_back() {
-    #[cfg(all(feature = "jemalloc", not(target_env = "msvc")))]
+    #[cfg(all(feature = "jemalloc", not(windows)))]
     if let Err(error) = tikv_jemalloc_ctl::background_thread::write(true) {
         tracing::debug!(%error, "the allocator gives memory back only while there is work");
     }
