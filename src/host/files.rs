@@ -52,8 +52,7 @@ impl LockFile {
         clear_away(folder, &boot);
         let (temporary, mut file) = create_new(folder).map_err(failed)?;
         let made = file.lock().and_then(|()| {
-            let durable = if is_durable { "yes" } else { "no" };
-            write!(file, "{FIRST_LINE}\nboot {boot}\ndurable {durable}\n")?;
+            file.write_all(contents(&boot, is_durable).as_bytes())?;
             fs::rename(&temporary, &path)
         });
         if let Err(source) = made {
@@ -87,9 +86,9 @@ impl LockFile {
     }
 
     pub(super) fn is_in_memory(&self, node: NodeId) -> bool {
-        let told = File::open(path_of(&self.folder, node)).and_then(|file| read(&file));
-        let is_so = told.is_ok_and(|told| told.is_of(&self.boot) && !told.is_durable);
-        is_so && self.evidence(node) == Evidence::Alive
+        let file = File::open(path_of(&self.folder, node));
+        file.is_ok_and(|file| says_in_memory(&file, &self.boot))
+            && self.evidence(node) == Evidence::Alive
     }
 
     pub(super) fn was_of_other_boot(&self, node: NodeId) -> bool {
@@ -230,6 +229,24 @@ impl LockContents {
     }
 }
 
+fn contents(boot: &str, is_durable: bool) -> String {
+    let durable = if is_durable { "yes" } else { "no" };
+    format!("{FIRST_LINE}\nboot {boot}\ndurable {durable}\n")
+}
+
+/// Returns whether `file` belongs to a node of this boot that has no data folder.
+fn says_in_memory(file: &File, boot: &str) -> bool {
+    match read(file) {
+        Ok(contents) => contents.is_of(boot) && !contents.is_durable,
+        // Windows lets only the owner read a locked file. Without a boot id, just two texts are
+        // possible, and their lengths differ.
+        Err(_) => {
+            let length = contents(boot, false).len() as u64;
+            boot == NO_BOOT && file.metadata().is_ok_and(|metadata| metadata.len() == length)
+        }
+    }
+}
+
 fn read(file: &File) -> io::Result<LockContents> {
     let mut text = String::new();
     file.take(SIZE_MAX).read_to_string(&mut text)?;
@@ -350,4 +367,22 @@ fn clear_one(path: &Path, boot: &str) -> io::Result<()> {
         return fs::remove_file(path);
     }
     writeln!(file, "{DEAD_LINE}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unreadable_lock_file_still_shows_whether_its_node_is_in_memory() {
+        let folder = tempfile::tempdir().unwrap();
+        for (boot, is_durable, expected) in
+            [(NO_BOOT, false, true), (NO_BOOT, true, false), ("1234", false, false)]
+        {
+            let mut write_only = File::create(folder.path().join("a.lock")).unwrap();
+            write_only.write_all(contents(boot, is_durable).as_bytes()).unwrap();
+            assert!(read(&write_only).is_err());
+            assert_eq!(says_in_memory(&write_only, boot), expected, "{boot} {is_durable}");
+        }
+    }
 }

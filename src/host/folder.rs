@@ -143,10 +143,16 @@ fn is_at(file: &File, path: &Path) -> io::Result<bool> {
     }
 }
 
-/// An open file cannot be removed here.
-#[cfg(not(unix))]
-const fn is_at(_file: &File, _path: &Path) -> io::Result<bool> {
-    Ok(true)
+/// Returns whether `path` still leads to `file`.
+#[cfg(windows)]
+fn is_at(file: &File, path: &Path) -> io::Result<bool> {
+    use io::ErrorKind::{NotFound, PermissionDenied};
+    use same_file::Handle;
+    match Handle::from_path(path) {
+        // Some file systems keep the name of a removed file while it is open, and deny access to it.
+        Err(error) if matches!(error.kind(), NotFound | PermissionDenied) => Ok(false),
+        current => Ok(current? == Handle::from_file(file.try_clone()?)?),
+    }
 }
 
 #[cfg(test)]
