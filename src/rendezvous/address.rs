@@ -86,6 +86,8 @@ pub(super) fn bind(first: SocketAddr) -> Result<(UdpSocket, SocketAddr), Error> 
         match UdpSocket::bind(address).and_then(|socket| Ok((socket.local_addr()?, socket))) {
             Ok((address, socket)) => return Ok((socket, address)),
             Err(error) if error.kind() == io::ErrorKind::AddrInUse => {}
+            // Windows denies access to a port that Hyper-V has reserved.
+            Err(error) if cfg!(windows) && error.kind() == io::ErrorKind::PermissionDenied => {}
             Err(error) => {
                 return Err(Error::Address(format!("cannot listen on udp {address}: {error}")));
             }
