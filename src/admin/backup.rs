@@ -92,6 +92,10 @@ fn check_redis(part: &Path) -> Result<(usize, bool), Failure> {
 
 /// Makes the new name durable.
 fn sync_folder(path: &Path) -> std::io::Result<()> {
+    // Windows cannot open a folder as a file.
+    if cfg!(windows) {
+        return Ok(());
+    }
     let folder = path.parent().filter(|folder| !folder.as_os_str().is_empty());
     File::open(folder.unwrap_or(Path::new(".")))?.sync_all()
 }
