@@ -3,12 +3,11 @@
 // Invariant: it has debug assertions.
 import { copyFileSync, rmSync } from "node:fs";
 import { createRequire } from "node:module";
-import { build } from "./cargo.mjs";
+import { build, SHARED } from "./cargo.mjs";
 
 const { platform } = createRequire(import.meta.url)("../lib/platform.cjs");
 
-// All packages together ask for the same features as `cargo test --workspace` does. This one alone would build them again.
-const file = build("--workspace", "--lib");
+const file = build(...SHARED);
 const to = new URL(`../quorate.${platform}.node`, import.meta.url);
 // A process may hold the old one open: it keeps its own copy.
 rmSync(to, { force: true });

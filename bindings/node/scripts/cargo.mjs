@@ -3,11 +3,19 @@
 // ends with cargo's exit code when cargo fails.
 import { spawnSync } from "node:child_process";
 import { fileURLToPath } from "node:url";
+import { platform } from "../lib/platform.cjs";
+
+/** Selects the addon with the features of a plain `cargo build`, so that the two share the library and its dependencies. */
+export const SHARED = ["--lib", "--package", "quorate-node", "--package", "quorate", "--package", "workspace-hack"];
 
 /** Builds it as the words for cargo say, and gives the path of the file. */
 export function build(...words) {
+  const env = { ...process.env };
+  // Rust links musl statically by default, and then cannot make a shared library.
+  if (platform.endsWith("-musl")) env.RUSTFLAGS = `${env.RUSTFLAGS ?? ""} -Ctarget-feature=-crt-static`;
   const cargo = spawnSync("cargo", ["build", ...words, "--message-format", "json-render-diagnostics"], {
     cwd: fileURLToPath(new URL("..", import.meta.url)),
+    env,
     encoding: "utf8",
     stdio: ["ignore", "pipe", "inherit"],
     maxBuffer: 2 ** 28,

@@ -1,4 +1,4 @@
-// Packs what is installed and published: `npm run pack [-- ADDON...]`.
+// Packs what is installed and published: `npm run pack [-- --dist | ADDON...]`.
 // Owns: the files and the package.json of each tarball. Does not own: publishing (`npm publish TARBALL`). Invariants: the package has
 // or asks for exactly the addons that are packed with it. The release build has left out what only debuggers need.
 //
@@ -7,28 +7,31 @@
 //   npm/registry/quorate-VERSION.tgz   the package without addons, which a registry supplies as optional dependencies
 //
 // An ADDON is a library that was built before: `quorate.<platform>.node`, or any other name for this machine's. Without one, the addon of
-// this machine is built.
+// this machine is built: from the release build, or with `--dist` as it is published, which takes much longer.
 import { execFileSync } from "node:child_process";
 import { copyFileSync, cpSync, mkdirSync, readFileSync, rmSync, writeFileSync } from "node:fs";
 import { createRequire } from "node:module";
 import { basename, join } from "node:path";
 import { fileURLToPath } from "node:url";
-import { build } from "./cargo.mjs";
+import { build, SHARED } from "./cargo.mjs";
 
 const { platform: own } = createRequire(import.meta.url)("../lib/platform.cjs");
 const root = fileURLToPath(new URL("..", import.meta.url));
 const out = join(root, "npm");
 const { scripts: _scripts, devDependencies: _tools, napi: _napi, ...published } = JSON.parse(readFileSync(join(root, "package.json"), "utf8"));
+// The release workflow knows the address, which npm's provenance requires.
+const repository = process.env.QUORATE_REPOSITORY ? { type: "git", url: `git+${process.env.QUORATE_REPOSITORY}.git` } : undefined;
 
 /** Packs a folder of `npm/` with this package.json, and removes it; gives the path of the tarball. */
 function pack(folder, description, destination = ".") {
-  writeFileSync(join(folder, "package.json"), `${JSON.stringify(description, undefined, 2)}\n`);
+  writeFileSync(join(folder, "package.json"), `${JSON.stringify({ ...description, repository }, undefined, 2)}\n`);
   for (const licence of ["LICENSE-APACHE", "LICENSE-MIT"]) copyFileSync(join(root, "../..", licence), join(folder, licence));
   // On Windows npm is a script, which only a shell finds.
   const words = ["pack", "--json", "--pack-destination", destination];
   const told = execFileSync("npm", [...words, `./${basename(folder)}`], { cwd: out, encoding: "utf8", shell: process.platform === "win32" });
   rmSync(folder, { recursive: true });
-  return join(out, destination, JSON.parse(told)[0].filename);
+  // npm 11 prints an array, and npm 12 an object.
+  return join(out, destination, Object.values(JSON.parse(told))[0].filename);
 }
 
 /** Packs an addon as `napi create-npm-dirs` and `napi artifacts` lay it out; gives the names of its package and file. */
@@ -56,9 +59,15 @@ function packMain(addons, more, destination) {
   return pack(folder, { ...published, files: [...published.files, ...addons.map(({ file }) => file)], ...more }, destination);
 }
 
+const given = process.argv.slice(2).filter((word) => word !== "--dist");
+const isDist = process.argv.includes("--dist");
+if (given.some((word) => word.startsWith("-")) || (isDist && given.length > 0)) {
+  console.error("usage: npm run pack [-- --dist | -- ADDON...]");
+  process.exit(2);
+}
+const profile = isDist ? ["--profile", "dist", "--package", "quorate-node"] : ["--release", ...SHARED];
 rmSync(out, { recursive: true, force: true });
 mkdirSync(join(out, "registry"), { recursive: true });
-const given = process.argv.slice(2);
-const addons = (given.length > 0 ? given : [build("--profile", "dist", "--package", "quorate-node")]).map(packAddon);
+const addons = (given.length > 0 ? given : [build(...profile)]).map(packAddon);
 packMain([], { optionalDependencies: Object.fromEntries(addons.map(({ name }) => [name, published.version])) }, "registry");
 console.log(`npm install ${packMain(addons, {})}`);
