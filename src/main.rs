@@ -37,10 +37,10 @@ fn main() -> ExitCode {
         Some(Command::Follow(flags)) if flags.url.is_none() => {
             cli::follow::steer(&flags).and_then(|text| cli::answer(&text))
         }
-        Some(Command::Follow(flags)) => log_to_stderr().and_then(|()| cli::follow::run(&flags)),
-        Some(Command::Dev(flags)) => log_to_stderr().and_then(|()| cli::dev::dev(&flags)),
-        Some(Command::Serve(flags)) => log_to_stderr().and_then(|()| cli::serve::serve(&flags)),
-        None => log_to_stderr().and_then(|()| cli::serve::serve(&arguments.serve)),
+        Some(Command::Follow(flags)) => log_to_stderr(INFO).and_then(|()| cli::follow::run(&flags)),
+        Some(Command::Dev(flags)) => log_to_stderr(WARN).and_then(|()| cli::dev::dev(&flags)),
+        Some(Command::Serve(flags)) => log_to_stderr(INFO).and_then(|()| cli::serve::serve(&flags)),
+        None => log_to_stderr(INFO).and_then(|()| cli::serve::serve(&arguments.serve)),
     };
     done.map_or_else(|failure| ExitCode::from(failure.report()), |()| ExitCode::SUCCESS)
 }
@@ -49,15 +49,19 @@ fn main() -> ExitCode {
 /// meets a planned restart of the engine.
 const INFO: &str = "info,openraft=error,openraft::raft=off,chitchat=warn";
 
-/// Sends logs to standard error, from the level that `QUORATE_LOG` names.
-fn log_to_stderr() -> Result<(), Failure> {
+/// The default of `quorate dev`, whose few lines the logs of several nodes would bury.
+const WARN: &str = "warn,openraft=error,openraft::raft=off";
+
+/// Sends logs to standard error, filtered by `QUORATE_LOG` or else by `default`.
+fn log_to_stderr(default: &str) -> Result<(), Failure> {
     use tracing_subscriber::EnvFilter;
     let wrong = |what: String| Failure::Usage(format!("QUORATE_LOG: {what}"));
     let filter = match std::env::var("QUORATE_LOG") {
         Ok(text) if text != "info" => {
             EnvFilter::try_new(text).map_err(|error| wrong(error.to_string()))?
         }
-        Ok(_) | Err(std::env::VarError::NotPresent) => EnvFilter::new(INFO),
+        Ok(_) => EnvFilter::new(INFO),
+        Err(std::env::VarError::NotPresent) => EnvFilter::new(default),
         Err(error @ std::env::VarError::NotUnicode(_)) => return Err(wrong(error.to_string())),
     };
     tracing_subscriber::fmt()

@@ -2,6 +2,7 @@
 //!
 //! Owns the ports of its nodes. Invariant: it listens on this machine only, and its secret is never written down.
 
+use std::io::{self, Write};
 use std::net::{SocketAddr, UdpSocket};
 
 use futures_util::future::{join_all, select_all, try_join_all};
@@ -9,8 +10,9 @@ use quorate::admin::new_secret;
 use quorate::transport::Secret;
 
 use super::arguments::Dev;
-use super::serve::{Running, Signals, in_haste, runtime};
+use super::serve::{Running, in_haste, runtime};
 use super::settings::Settings;
+use super::signals::Signals;
 use super::{Failure, files};
 
 /// Runs a cluster until a signal ends it.
@@ -38,10 +40,35 @@ async fn live(nodes: &[Running]) -> Failure {
         (reason, ..) = &mut stops => return Failure::Fatal(reason),
         _ = join_all(nodes.iter().map(|running| running.node.ready())) => {}
     }
-    match nodes.iter().try_for_each(Running::announce) {
-        Ok(()) => Failure::Fatal(stops.await.0),
-        Err(failure) => failure,
+    if let Err(failure) = nodes.iter().try_for_each(Running::announce) {
+        return failure;
     }
+    if let Some(text) = welcome(nodes) {
+        // Programs read standard output, so it has only the `ready` lines.
+        let _unseen = io::stderr().write_all(text.as_bytes());
+    }
+    Failure::Fatal(stops.await.0)
+}
+
+/// Returns the lines that tell a newcomer what to try.
+fn welcome(nodes: &[Running]) -> Option<String> {
+    let (first, page) = nodes.first()?.addresses()?;
+    let (first, last) = (first.port(), nodes.last()?.addresses()?.0.port());
+    let size = match nodes.len() {
+        1 => "one node".to_owned(),
+        count => format!("{count} nodes"),
+    };
+    Some(format!(
+        "
+A cluster of {size} is running. Ctrl-C stops it.
+
+  See it in a browser:    http://{page}
+  Write at one node:      redis-cli -p {first} SET greeting hello
+  Read at any node:       redis-cli -p {last} GET greeting
+  Play a Colyseus game:   npm --prefix bindings/node run demo   (in a clone of quorate)
+
+"
+    ))
 }
 
 /// Gives the settings of every node: each knows all addresses, and the bootstrap waits for all.

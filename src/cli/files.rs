@@ -3,9 +3,15 @@
 //! Owns the soft limit of the process, which many systems set to 1,024. Does not decide how many clients fit: the Redis listener does.
 //! Invariant: the limit is never lowered.
 
+#[cfg(unix)]
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+/// Does nothing, because Windows has no such limit.
+#[cfg(not(unix))]
+pub(crate) fn raise(_needed: u64) {}
+
 /// Raises the soft limit to what is `needed`, as far as the hard limit allows.
+#[cfg(unix)]
 pub(crate) fn raise(needed: u64) {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let wanted = maximum.map_or(needed, |maximum| needed.min(maximum));

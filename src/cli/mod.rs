@@ -9,6 +9,7 @@ pub(crate) mod files;
 pub(crate) mod follow;
 pub(crate) mod serve;
 pub(crate) mod settings;
+mod signals;
 
 pub(crate) use quorate::admin::{Failure, answer};
 

@@ -4,7 +4,6 @@
 //! failure; a signal ends it with a leave, and a second signal at once.
 
 use std::convert::Infallible;
-use std::future::Future;
 use std::net::SocketAddr;
 use std::{fmt, io};
 
@@ -14,10 +13,10 @@ use quorate::node::Node;
 use quorate::node::config::Url;
 use quorate::rendezvous;
 use tokio::runtime::{Builder, Runtime};
-use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use super::arguments::Serve;
 use super::settings::Settings;
+use super::signals::{Hangups, Signals};
 use super::{Failure, files, settings};
 
 /// Runs one node until a signal asks it to leave.
@@ -46,7 +45,7 @@ pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Re
     let has_files = settings.node.certificate_file.is_some();
     runtime(Some(flags.threads.unwrap_or(1)))?.block_on(async {
         let mut signals = Signals::listen()?;
-        let hangups = has_files.then(|| listen(SignalKind::hangup())).transpose()?;
+        let hangups = has_files.then(Hangups::listen).transpose()?;
         let Some(started) = signals.unless(Box::pin(Running::start(settings, meeting))).await
         else {
             return Ok(());
@@ -68,14 +67,14 @@ pub(crate) fn run((settings, url): (Settings, Option<Url>), flags: &Serve) -> Re
 }
 
 /// Reads the certificate files again at each SIGHUP.
-async fn reload(node: &Node, hangups: Option<Signal>) -> Infallible {
+async fn reload(node: &Node, hangups: Option<Hangups>) -> Infallible {
     let Some(mut hangups) = hangups else { return std::future::pending().await };
-    while hangups.recv().await.is_some() {
+    let reload = || {
         if let Err(error) = node.reload_certificates() {
             tracing::error!(%error, "the certificate files cannot be used; keeping the previous certificate");
         }
-    }
-    std::future::pending().await
+    };
+    hangups.for_each(reload).await
 }
 
 /// Makes what all tasks of the program run on: so many threads, or one for each processor. Work that passes between threads wakes
@@ -171,6 +170,11 @@ impl Running {
         super::answer(&format!("ready node={id} cluster={cluster} resp={resp} http={http}\n"))
     }
 
+    /// Returns the addresses of the Redis port and of the page, if both are open.
+    pub(crate) fn addresses(&self) -> Option<(SocketAddr, SocketAddr)> {
+        Some((self.resp.as_ref()?.address(), self.http.as_ref()?.address()))
+    }
+
     /// Hands over, closes the ports, and leaves the cluster.
     pub(crate) async fn leave(self) {
         // Clients are served until others have taken over what this node did for the cluster.
@@ -195,7 +199,10 @@ async fn first_free<T, E: std::error::Error>(
     let last = address.port().saturating_add(if may_move { 255 } else { 0 });
     let is_in_use = |error: &E| {
         let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
-        cause.is_some_and(|cause| cause.kind() == io::ErrorKind::AddrInUse)
+        let kind = cause.map(io::Error::kind);
+        // Windows denies access to a port that Hyper-V has reserved.
+        kind == Some(io::ErrorKind::AddrInUse)
+            || (cfg!(windows) && kind == Some(io::ErrorKind::PermissionDenied))
     };
     loop {
         match bind(address).await {
@@ -203,35 +210,6 @@ async fn first_free<T, E: std::error::Error>(
                 address.set_port(address.port() + 1)
             }
             opened => return opened,
-        }
-    }
-}
-
-fn listen(kind: SignalKind) -> Result<Signal, Failure> {
-    signal(kind).map_err(|error| Failure::Fatal(format!("cannot listen for signals: {error}")))
-}
-
-/// SIGTERM and SIGINT, each of which asks for a clean end.
-pub(crate) struct Signals {
-    terminate: Signal,
-    interrupt: Signal,
-}
-
-impl Signals {
-    pub(crate) fn listen() -> Result<Self, Failure> {
-        Ok(Self {
-            terminate: listen(SignalKind::terminate())?,
-            interrupt: listen(SignalKind::interrupt())?,
-        })
-    }
-
-    /// Does `work`, unless a signal comes first: then it gives nothing.
-    pub(crate) async fn unless<T>(&mut self, work: impl Future<Output = T>) -> Option<T> {
-        tokio::select! {
-            biased;
-            _ = self.terminate.recv() => None,
-            _ = self.interrupt.recv() => None,
-            done = work => Some(done),
         }
     }
 }
