@@ -15,9 +15,11 @@ use crate::compat::Compat;
 use crate::harness::failure::{Failure, Outcome};
 use crate::harness::figures;
 use crate::harness::network::{self, Entered};
-use crate::harness::process::{Cluster, Node, RedisServer, redis_server, suite, until_signal};
+use crate::harness::process::{Cluster, Node, RedisServer, redis_server, until_signal};
 use crate::scenario::{Scenario, bound};
-use crate::{embedded, jepsen, sim};
+#[cfg(target_os = "linux")]
+use crate::sim;
+use crate::{embedded, jepsen};
 
 const ALIASES: &str = include_str!("../aliases");
 
@@ -26,6 +28,7 @@ const ALIASES: &str = include_str!("../aliases");
 enum Verb {
     /// Runs whole clusters on simulated machines, each from a seed
     #[command(args_conflicts_with_subcommands = true)]
+    #[cfg(target_os = "linux")]
     Sim {
         #[command(subcommand)]
         other: Option<Sim>,
@@ -53,6 +56,7 @@ enum Verb {
     With(WithLine),
     /// One seed in this process; a part of `sim`
     #[command(hide = true)]
+    #[cfg(target_os = "linux")]
     SimSeed(sim::SeedLine),
     /// The program with a node inside
     #[command(hide = true)]
@@ -63,6 +67,7 @@ enum Verb {
 }
 
 #[derive(Debug, Subcommand)]
+#[cfg(target_os = "linux")]
 enum Sim {
     /// Repeats a seed, and prints what happens
     Replay(sim::ReplayLine),
@@ -131,13 +136,18 @@ fn block_on(work: impl Future<Output = Outcome<ExitCode>>) -> Outcome<ExitCode> 
 fn run(verb: Verb) -> Outcome<ExitCode> {
     let passed = |()| ExitCode::SUCCESS;
     match verb {
+        #[cfg(target_os = "linux")]
         Verb::Sim { other: None, line } => block_on(sim::run_seeds(&line)),
         // A process that repeats a seed has no other runtime: tokio's generators count the threads of the whole process.
+        #[cfg(target_os = "linux")]
         Verb::SimSeed(line) => sim::seed(&line),
+        #[cfg(target_os = "linux")]
         Verb::Sim { other: Some(Sim::Replay(line)), .. } => sim::replay(&line),
+        #[cfg(target_os = "linux")]
         Verb::Sim { other: Some(Sim::Mutants(line)), .. } => sim::mutants::run(&line).map(passed),
+        #[cfg(target_os = "linux")]
         Verb::Sim { other: Some(Sim::Model { word }), .. } => {
-            suite("sim", &["model".into(), word.unwrap_or_default()])
+            crate::harness::process::suite("sim", &["model".into(), word.unwrap_or_default()])
         }
         Verb::Jepsen { other: None, line } => block_on(jepsen::run(&line)),
         Verb::Jepsen { other: Some(Jepsen::Soak(line)), .. } => block_on(jepsen::soak(&line)),
@@ -225,7 +235,9 @@ async fn run_command(line: &WithLine, environment: &[(&str, String)]) -> Outcome
     Ok(ExitCode::from(code.unwrap_or(1)))
 }
 
+// Some aliases name the simulator.
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use clap::CommandFactory;
     use clap::error::ErrorKind;

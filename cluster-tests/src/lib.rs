@@ -16,4 +16,6 @@ pub mod jepsen;
 #[cfg(test)]
 mod links;
 pub mod scenario;
+// It replaces the clocks and the random source of the C library.
+#[cfg(target_os = "linux")]
 pub mod sim;

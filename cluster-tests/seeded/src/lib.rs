@@ -7,6 +7,7 @@
 //! [`set_clocks`] all are the system's own; after them, what a thread draws and reads depends on the seed and on its own draws
 //! and settings before, never on what other threads or programs do at the same time; what one symbol gives does not depend on how
 //! often another is asked.
+#![cfg(target_os = "linux")]
 
 use std::cell::Cell;
 use std::ffi::{CStr, c_int, c_long, c_void};

@@ -19,7 +19,6 @@ use quorate::adapters::{http, resp};
 use quorate::node::Node;
 use quorate::node::config::File;
 use tokio::net::TcpListener;
-use tokio::signal::unix::{SignalKind, signal};
 
 use crate::harness::failure::{Failure, Outcome};
 
@@ -76,7 +75,7 @@ fn settings(line: &Line) -> Outcome<Settings> {
 /// # Errors
 /// When the node does not start, or stops by itself.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut terminate = crate::harness::process::terminations()?;
     let (config, _, http) = settings(line)?.split();
     let node = tokio::select! {
         started = Box::pin(Node::start(config)) => started.map_err(told)?,

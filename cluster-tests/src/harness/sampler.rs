@@ -110,6 +110,7 @@ pub fn size(folder: &Path) -> u64 {
 }
 
 #[cfg(test)]
+#[cfg(target_os = "linux")]
 mod tests {
     use super::*;
 

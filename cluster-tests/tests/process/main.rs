@@ -2,6 +2,7 @@
 
 mod backup;
 mod clock;
+mod dev;
 mod driver;
 mod formats;
 mod lua;
@@ -22,6 +23,23 @@ static TURN: Mutex<()> = Mutex::const_new(());
 /// Says what this machine cannot test. The test runner would hide what `eprintln!` prints.
 fn left_out(text: &str) {
     drop(writeln!(std::io::stderr(), "\nleft out: {text}"));
+}
+
+/// Returns whether this system is not Linux, and then reports `what` as left out.
+fn lacks_linux(what: &str) -> bool {
+    let is_other = !cfg!(target_os = "linux");
+    if is_other {
+        left_out(&format!("{what}, because this system is not Linux"));
+    }
+    is_other
+}
+
+/// Returns whether this system is Windows, and then reports `what` as left out.
+fn lacks_unix(what: &str) -> bool {
+    if cfg!(windows) {
+        left_out(&format!("{what}, which Windows does not have"));
+    }
+    cfg!(windows)
 }
 
 /// Fails with all the checks of a suite that failed.

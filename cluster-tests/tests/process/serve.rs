@@ -19,6 +19,8 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
+use crate::{lacks_linux, lacks_unix};
+
 use crate::TURN;
 
 const MIB: usize = 1024 * 1024;
@@ -61,6 +63,9 @@ async fn a_node_alone_is_ready_serves_and_leaves_with_code_zero() -> Outcome {
     assert_eq!(http_get(node.http, "/metrics").await?.0, 200);
     let lines = node.process.output();
     assert_eq!(lines.lines().count(), 1, "standard output holds the ready line alone: {lines}");
+    if lacks_unix("SIGTERM") {
+        return Ok(());
+    }
     node.process.signal(Signal::Term)?;
     let status = node.process.wait(Duration::from_secs(20)).await?;
     assert_eq!(status.code(), Some(0), "{}", node.process.log_end());
@@ -167,6 +172,9 @@ async fn resp_beyond_loopback_needs_a_password() -> Outcome {
 
 #[tokio::test]
 async fn a_client_for_which_there_is_no_file_is_told_so() -> Outcome {
+    if lacks_unix("the limit on open files") {
+        return Ok(());
+    }
     let _turn = TURN.lock().await;
     let cluster = Cluster::start_with(1, |_, options, _| {
         options.files_max = Some(200);
@@ -231,9 +239,15 @@ async fn a_node_with_another_secret_is_refused_and_changes_nothing() -> Outcome 
 }
 
 fn write_secret(path: &Path, secret: &str) -> Outcome {
-    use std::os::unix::fs::PermissionsExt;
     std::fs::write(path, secret)?;
-    Ok(std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?)
+    #[cfg(unix)]
+    std::fs::set_permissions(path, std::os::unix::fs::PermissionsExt::from_mode(0o600))?;
+    Ok(())
+}
+
+/// Returns the resident memory of a node, or 0 on a system where it cannot be measured.
+fn resident(node: &Node) -> Outcome<u64> {
+    if lacks_linux("bounds on the memory of a process") { Ok(0) } else { node.process.resident() }
 }
 
 /// Sends `bytes`, not minding that the server may hang up on the way, and reads what it says until it does.
@@ -258,7 +272,7 @@ async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
     let _turn = TURN.lock().await;
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
-    let before = node.process.resident()?;
+    let before = resident(node)?;
     let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
     let mut sent = 0;
     while sent < 64 * MIB {
@@ -271,7 +285,7 @@ async fn noise_at_the_resp_port_ends_connections_and_nothing_else() -> Outcome {
         let answer = throw(node.resp, &bytes).await?;
         assert!(answer.is_some(), "a connection was neither answered nor closed");
     }
-    let grown = node.process.resident()?.saturating_sub(before);
+    let grown = resident(node)?.saturating_sub(before);
     assert!(grown < 96 * MIB as u64, "memory grew by {} MiB", grown / MIB as u64);
     assert_eq!(node.client().await?.ask("SET k v").await?, ok());
     Ok(())
@@ -282,7 +296,7 @@ async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
     let _turn = TURN.lock().await;
     let cluster = Cluster::start(1).await?;
     let node = &cluster.nodes[0];
-    let before = node.process.resident()?;
+    let before = resident(node)?;
     // Claims of much, of which nothing comes: as many as may hold on.
     let mut held = Vec::new();
     for claim in
@@ -294,7 +308,7 @@ async fn truncated_and_oversized_requests_leave_memory_bounded() -> Outcome {
             held.push(stream);
         }
     }
-    let grown = node.process.resident()?.saturating_sub(before);
+    let grown = resident(node)?.saturating_sub(before);
     assert!(grown < 96 * MIB as u64, "claims alone grew memory by {} MiB", grown / MIB as u64);
     // Each protocol error is told once, and then the connection ends.
     for (bytes, reason) in [
@@ -336,7 +350,7 @@ async fn noise_at_the_cluster_port_changes_nothing() -> Outcome {
     let _turn = TURN.lock().await;
     let cluster = Cluster::start(3).await?;
     let victim = &cluster.nodes[cluster.leader().await?];
-    let before = victim.process.resident()?;
+    let before = resident(victim)?;
     let socket = tokio::net::UdpSocket::bind("127.0.0.1:0").await?;
     let mut noise = Noise(0x2545_f491_4f6c_dd1d);
     let mut client = victim.client().await?;
@@ -356,7 +370,7 @@ async fn noise_at_the_cluster_port_changes_nothing() -> Outcome {
             assert_eq!(client.ask("SET k v").await?, ok(), "after {sent} bytes");
         }
     }
-    let grown = victim.process.resident()?.saturating_sub(before);
+    let grown = resident(victim)?.saturating_sub(before);
     assert!(grown < 96 * MIB as u64, "memory grew by {} MiB", grown / MIB as u64);
     for node in &cluster.nodes {
         assert_eq!(node.client().await?.ask("SET k v").await?, ok());
@@ -367,6 +381,9 @@ async fn noise_at_the_cluster_port_changes_nothing() -> Outcome {
 
 #[tokio::test]
 async fn a_stopped_follower_catches_up_when_it_goes_on() -> Outcome {
+    if lacks_unix("SIGSTOP") {
+        return Ok(());
+    }
     let _turn = TURN.lock().await;
     let mut cluster = Cluster::start(3).await?;
     let leader = cluster.leader().await?;

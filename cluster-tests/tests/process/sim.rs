@@ -16,6 +16,9 @@ fn text(output: &Output) -> String {
 
 #[test]
 fn a_few_short_seeds_show_nothing() {
+    if crate::lacks_linux("the simulator") {
+        return;
+    }
     let output = sim(&["--seeds", "1..4", "--seconds", "4", "--jobs", "2"]);
     let text = text(&output);
     assert!(output.status.success(), "{text}");
@@ -24,6 +27,9 @@ fn a_few_short_seeds_show_nothing() {
 
 #[test]
 fn a_seed_run_twice_gives_the_same() {
+    if crate::lacks_linux("the simulator") {
+        return;
+    }
     let output = sim(&["--seeds", "2..3", "--seconds", "4", "--jobs", "1", "--twice"]);
     let text = text(&output);
     assert!(output.status.success(), "{text}");
@@ -32,6 +38,9 @@ fn a_seed_run_twice_gives_the_same() {
 
 #[test]
 fn a_seed_that_takes_too_long_is_a_finding() {
+    if crate::lacks_linux("the simulator") {
+        return;
+    }
     let output = sim(&["--seeds", "1..2", "--seconds", "4", "--patience", "0"]);
     assert!(!output.status.success());
     assert!(text(&output).contains("not done after 0ns"), "{}", text(&output));

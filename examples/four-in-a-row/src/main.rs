@@ -13,6 +13,7 @@ mod wire;
 use anyhow::{Context, bail};
 use quorate::Node;
 use tokio::net::TcpListener;
+#[cfg(unix)]
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::host::Host;
@@ -37,7 +38,10 @@ async fn main() -> anyhow::Result<()> {
     let host = Host::new(node.clone());
     tokio::spawn(host.clone().adopt_rooms());
 
+    #[cfg(unix)]
     let mut terminate = signal(SignalKind::terminate())?;
+    #[cfg(windows)]
+    let mut terminate = tokio::signal::windows::ctrl_break()?;
     println!("node {} plays at http://{}", node.id(), listener.local_addr()?);
     tokio::select! {
         served = axum::serve(listener, web::routes(host.clone())) => served?,

@@ -11,6 +11,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
+#[cfg(unix)]
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::time::{Instant, sleep};
 
@@ -26,6 +27,7 @@ use crate::harness::table::Table;
 /// How many files a server may open.
 const FILES_MAX: u64 = 1_024;
 /// How many this program needs.
+#[cfg(unix)]
 const FILES: u64 = 4_096;
 /// What a node may hold for one client beside the data: a reply of `resp.output_max` and a request of `resp.request_max`, as
 /// they are by default.
@@ -74,7 +76,9 @@ struct Shown {
 /// # Errors
 /// When the harness itself fails, or something that was promised is not kept.
 pub async fn run(line: &Line) -> Outcome<ExitCode> {
+    #[cfg(unix)]
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
+    #[cfg(unix)]
     if current.is_some_and(|current| current < FILES) {
         setrlimit(Resource::Nofile, Rlimit { current: Some(FILES), maximum })
             .map_err(|error| Failure::new(format!("cannot open {FILES} files: {error}")))?;

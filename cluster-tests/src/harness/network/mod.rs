@@ -44,6 +44,9 @@ pub enum Entered {
 /// # Errors
 /// When the bridge cannot be made although the namespaces can.
 pub fn enter() -> Outcome<Entered> {
+    if !cfg!(target_os = "linux") {
+        return Ok(Entered::Missing("network namespaces need Linux".to_owned()));
+    }
     if std::env::var_os(INSIDE).is_some() {
         return Network::new().map(Entered::Inside);
     }

@@ -188,7 +188,14 @@ impl Cluster {
     }
 }
 
+/// Does nothing, because files have no mode on Windows.
+#[cfg(not(unix))]
+pub(super) fn restrict(_path: &Path) -> Outcome {
+    Ok(())
+}
+
 /// Takes the secret away from the eyes of others, as the program may demand.
+#[cfg(unix)]
 pub(super) fn restrict(path: &Path) -> Outcome {
     use std::os::unix::fs::PermissionsExt;
     Ok(std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o600))?)

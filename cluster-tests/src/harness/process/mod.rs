@@ -14,7 +14,6 @@ mod view;
 use std::ffi::OsString;
 use std::fs::File;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitCode, ExitStatus, Stdio};
 use std::time::Duration;
@@ -24,7 +23,8 @@ pub use diary::Diary;
 pub use group::{Group, Own, Plan};
 pub use quorate::{Node, NodeOptions, binary, http_get, keygen, status};
 pub use redis::{RedisServer, redis_server};
-use tokio::signal::unix::{SignalKind, signal};
+#[cfg(windows)]
+pub use tokio::signal::windows::ctrl_break as terminations;
 use tokio::time::{Instant, sleep};
 pub use view::{Glimpse, View, look};
 
@@ -183,12 +183,21 @@ impl Drop for Process {
     }
 }
 
+/// Listens for SIGTERM.
+///
+/// # Errors
+/// When the system refuses.
+#[cfg(unix)]
+pub fn terminations() -> std::io::Result<tokio::signal::unix::Signal> {
+    tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate())
+}
+
 /// Does `work`. A signal drops it, and with it all processes that it has started.
 ///
 /// # Errors
 /// When a signal comes first, and those of `work`.
 pub async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<T> {
-    let mut terminate = signal(SignalKind::terminate())?;
+    let mut terminate = terminations()?;
     tokio::select! {
         done = work => done,
         _ = tokio::signal::ctrl_c() => Err(Failure::new("interrupted")),
@@ -203,7 +212,11 @@ pub async fn until_signal<T>(work: impl Future<Output = Outcome<T>>) -> Outcome<
 pub fn suite(verb: &str, words: &[OsString]) -> Outcome<ExitCode> {
     let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("run"));
     command.env("QUORATE_BIN", binary()?).env("QUORATE_TEST_WITH", std::env::current_exe()?);
-    Err(command.arg(verb).args(words).exec().into())
+    command.arg(verb).args(words);
+    #[cfg(unix)]
+    return Err(std::os::unix::process::CommandExt::exec(&mut command).into());
+    #[cfg(not(unix))]
+    Err(Failure::new("this suite needs Linux"))
 }
 
 /// Finds the program that `variable` names, or else `name` in the search path or in `/usr/sbin`.

@@ -31,7 +31,7 @@ pub fn binary() -> Outcome<PathBuf> {
     // target/<profile>/cluster-tests or target/<profile>/deps/<test>-<hash>
     let folder = this.ancestors().skip(1).find(|path| !path.ends_with("deps"));
     let folder = folder.ok_or_else(|| Failure::new("the test program lies in no folder"))?;
-    let program = folder.join("quorate");
+    let program = folder.join("quorate").with_extension(std::env::consts::EXE_EXTENSION);
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
     let newest = newest(&root.join("src"))?.max(modified(&root.join("Cargo.toml")));
     if modified(&program) < newest {
@@ -53,7 +53,12 @@ pub fn binary() -> Outcome<PathBuf> {
         }
         // Cargo leaves the file alone if only comments elsewhere changed; it is up to date now.
         // Opened to be read, for a program that runs cannot be opened to be written (ETXTBSY), and its owner may set its time.
-        std::fs::File::open(&program)?.set_modified(newest)?;
+        // Windows needs write access for that.
+        std::fs::File::options()
+            .read(true)
+            .write(cfg!(windows))
+            .open(&program)?
+            .set_modified(newest)?;
     }
     Ok(program)
 }

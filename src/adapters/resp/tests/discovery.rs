@@ -228,9 +228,10 @@ async fn cluster_replies_have_the_shape_of_redis() {
     let fixture = Fixture::open_with(|config| config.cluster = true).await;
     let port = fixture.server.address().port();
     // Ports of other nodes, of which no more is asked than that they take a connection.
-    let listeners = [2, 3].map(|number| {
-        std::net::TcpListener::bind(SocketAddr::from(([127, 0, 0, number], 0))).unwrap()
-    });
+    // macOS has only one loopback address.
+    let ips = if cfg!(target_os = "macos") { ["127.0.0.1"; 2] } else { ["127.0.0.2", "127.0.0.3"] };
+    let listeners = ips.map(|ip| std::net::TcpListener::bind((ip, 0)).unwrap());
+    let [ip2, ip3] = ips;
     let [second, third] = listeners.each_ref().map(|listener| listener.local_addr().unwrap());
     let dead = serving(0xd4, silent(4));
     fixture.set_fleet(&[fixture.own(), dead, serving(0xb2, second), serving(0xc3, third)]);
@@ -239,8 +240,8 @@ async fn cluster_replies_have_the_shape_of_redis() {
     let (a, b, c) =
         (format!("{ID}00000000000a1"), format!("{ID}00000000000b2"), format!("{ID}00000000000c3"));
     let slots = format!(
-        "[[:0 :5460 ['127.0.0.1' :{port} '{a}' []]] [:5461 :10921 ['127.0.0.2' :{second} '{b}' []]] \
-         [:10922 :16383 ['127.0.0.3' :{third} '{c}' []]]]"
+        "[[:0 :5460 ['127.0.0.1' :{port} '{a}' []]] [:5461 :10921 ['{ip2}' :{second} '{b}' []]] \
+         [:10922 :16383 ['{ip3}' :{third} '{c}' []]]]"
     );
     let shard = |first, last, id: &str, ip, port| {
         format!(
@@ -251,8 +252,8 @@ async fn cluster_replies_have_the_shape_of_redis() {
     let shards = format!(
         "[{} {} {}]",
         shard(0, 5460, &a, "127.0.0.1", port),
-        shard(5461, 10921, &b, "127.0.0.2", second),
-        shard(10922, 16383, &c, "127.0.0.3", third)
+        shard(5461, 10921, &b, ip2, second),
+        shard(10922, 16383, &c, ip3, third)
     );
     for (request, reply) in [
         ("CLUSTER SLOTS", &*slots),
