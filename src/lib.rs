@@ -68,6 +68,8 @@ pub mod scripts;
 pub mod storage;
 #[cfg(test)]
 mod tidy;
+#[cfg(test)]
+mod tier;
 #[cfg_attr(not(clippy), doc(hidden))]
 pub mod time;
 #[cfg_attr(not(clippy), doc(hidden))]

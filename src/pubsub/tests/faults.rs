@@ -212,7 +212,7 @@ async fn play(seed: u64) -> crate::transport::Trace {
 
 #[tokio::test(start_paused = true)]
 async fn random_faults_never_duplicate_or_reorder_and_always_heal() {
-    for seed in 0..6 {
+    for seed in crate::tier::seeds(6) {
         play(seed).await;
     }
 }
