@@ -55,7 +55,7 @@ async fn a_leader_asks_nobody_while_its_lease_holds() {
 
 #[tokio::test(start_paused = true)]
 async fn the_lease_of_a_leader_that_is_cut_off_is_over_before_another_leads() {
-    for seed in 0..10 {
+    for seed in crate::tier::seeds(10) {
         let network = MemoryNetwork::new(seed);
         let nodes = group(&network).await;
         let old = nodes.iter().find(leads).unwrap();

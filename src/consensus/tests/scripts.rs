@@ -74,7 +74,7 @@ async fn scripts_and_writes_of_all_nodes_take_effect_once_and_in_one_order() {
 /// While its lease is over, a leader's engine refuses entries; the same leader goes on when its voters are back.
 #[tokio::test(start_paused = true)]
 async fn scripts_run_on_what_the_log_has_when_the_leader_was_cut_off_for_a_moment() {
-    for seed in 0..8 {
+    for seed in crate::tier::seeds(8) {
         let network = MemoryNetwork::new(seed);
         let nodes = three(&network).await;
         let leader = nodes[0].consensus.status().leader.unwrap();
