@@ -54,7 +54,8 @@ pub async fn run(line: &Line) -> Outcome {
     for kind in line.only.iter().copied() {
         let group = Group::new(Plan { durable: kind == Kind::DataFolders, ..Plan::default() })?;
         let (released, chance) = (line.from.canonicalize()?, Chance::new(None));
-        let mut fleet = Fleet { kind, group, released, chance, load: Load::new() };
+        let mut fleet =
+            Fleet { kind, group, released, released_level: 0, chance, load: Load::new() };
         let played = fleet.all_steps().await.map_err(|it| it.during(format!("{kind:?}")));
         let count = fleet.group.with_logs(played)?;
         figure(format!("upgrade of {kind:?}: {count} commands, none failed, linearizable"));
@@ -66,6 +67,8 @@ struct Fleet {
     kind: Kind,
     group: Group,
     released: PathBuf,
+    /// The feature level of a cluster that the released program has started.
+    released_level: u64,
     chance: Chance,
     load: Load,
 }
@@ -82,6 +85,13 @@ impl Fleet {
             self.group.meet();
         }
         self.start_all(Program::Old).await?;
+        // A new cluster rises by itself, but not at once. Release 0.2.0 has no such command.
+        wait_for("the level of the release", PATIENCE, || async {
+            let reply = self.ask(1, "QUORATE.UPGRADE").await?;
+            ensure(reply.contains("unknown command") || self.level().await? > 2, || reply.clone())
+        })
+        .await?;
+        self.released_level = self.level().await?;
         self.replace_each(Program::New).await.map_err(|it| it.during("the upgrade"))?;
         self.replace_each(Program::Old).await.map_err(|it| it.during("the rollback"))?;
         if self.kind != Kind::Memory {
@@ -95,9 +105,17 @@ impl Fleet {
             }
         }
         self.replace_each(Program::New).await.map_err(|it| it.during("the second upgrade"))?;
-        self.expect_status("/cluster/level", &2.into()).await?;
+        self.expect_status("/cluster/level", &self.released_level.into()).await?;
         self.reconfigure().await.map_err(|it| it.during("changes of settings"))?;
-        self.go_back_too_late().await.map_err(|it| it.during("the rollback after the rise"))?;
+        if self.level().await? > self.released_level {
+            self.go_back_too_late().await.map_err(|it| it.during("the rollback after the rise"))?;
+        } else {
+            ensure(self.released_level > 2, || {
+                "shared settings did not raise the level".to_owned()
+            })?;
+            self.replace(4, Program::Old).await.map_err(|it| it.during("the last rollback"))?;
+            self.expect_status("/cluster/settings/value_max", &"1.0 MiB".into()).await?;
+        }
         self.load.pause().await?;
         self.load.read_all(&self.group.open()).await?;
         self.load.judge()
@@ -133,10 +151,13 @@ impl Fleet {
         self.load.go_on().await
     }
 
-    /// Replaces each node. While both programs run, each new node must refuse a new command and name an old one.
+    /// Replaces each node. Beside release 0.2.0, each new node must refuse a command of level 3 and name an old node.
     async fn replace_each(&mut self, program: Program) -> Outcome {
         for slot in SLOTS {
             self.replace(slot, program).await?;
+            if self.released_level > 2 {
+                continue;
+            }
             let is_new = |other: &usize| (*other <= slot) == (program == Program::New);
             let Some(old) = SLOTS.into_iter().find(|other| !is_new(other)) else { continue };
             for new in SLOTS.into_iter().filter(is_new) {
@@ -156,6 +177,16 @@ impl Fleet {
         let node = self.group.open().into_iter().find(|node| node.slot == slot);
         let mut client = node.ok_or_else(|| Failure::new("no such node"))?.open().await?;
         Ok(client.ask(line).await?.to_string())
+    }
+
+    /// Returns the highest feature level that a node shows. Release 0.2.0 shows none, and has level 2.
+    async fn level(&self) -> Outcome<u64> {
+        let mut level = 2;
+        for node in self.group.open() {
+            let shown = status(node.http).await?.pointer("/cluster/level").and_then(Value::as_u64);
+            level = level.max(shown.unwrap_or_default());
+        }
+        Ok(level)
     }
 
     /// Waits until each node shows a value in its status.
