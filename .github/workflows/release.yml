@@ -1,4 +1,5 @@
 # Builds a release from a tag such as v0.2.0: programs, Debian packages, addons and packages for Node.js, their checksums, and the image.
+# With the secrets NPM_TOKEN and CARGO_REGISTRY_TOKEN, it also publishes the npm packages and the crate.
 # `.ci/run` checks the code; this only builds it.
 name: release
 on:
@@ -8,77 +9,80 @@ permissions:
   contents: write
   packages: write
 
+defaults: { run: { shell: bash } }
+
 jobs:
   programs:
     strategy:
       matrix:
         include:
-          # This one builds its addon too.
-          - { on: ubuntu-22.04, target: x86_64-unknown-linux-gnu, is_guided: true }
-          - { on: ubuntu-22.04-arm, target: aarch64-unknown-linux-gnu }
-          - { on: macos-14, target: aarch64-apple-darwin }
-          - { on: macos-14, target: x86_64-apple-darwin }
+          # The container sets the oldest glibc, 2.35. jemalloc aborts on pages above 2^lg_page bytes, and arm64 kernels have up to 64 KiB.
+          - { on: ubuntu-24.04, container: "buildpack-deps:jammy", target: x86_64-unknown-linux-gnu, addon: linux-x64-gnu, is_guided: true }
+          - { on: ubuntu-24.04-arm, container: "buildpack-deps:jammy", target: aarch64-unknown-linux-gnu, addon: linux-arm64-gnu, lg_page: 16 }
+          - { on: ubuntu-24.04, target: x86_64-unknown-linux-musl, addon: linux-x64-musl, is_alpine: true }
+          - { on: ubuntu-24.04-arm, target: aarch64-unknown-linux-musl, addon: linux-arm64-musl, is_alpine: true, lg_page: 16 }
+          - { on: macos-15, target: aarch64-apple-darwin, addon: darwin-arm64, lg_page: 14 }
+          - { on: macos-15, target: x86_64-apple-darwin, addon: darwin-x64 }
+          - { on: windows-2025, target: x86_64-pc-windows-msvc, addon: win32-x64-msvc, exe: .exe }
+          - { on: windows-11-arm, target: aarch64-pc-windows-msvc, addon: win32-arm64-msvc, exe: .exe }
     runs-on: ${{ matrix.on }}
+    container: ${{ matrix.container }}
+    env:
+      TARGET: ${{ matrix.target }}
+      JEMALLOC_SYS_WITH_LG_PAGE: ${{ matrix.lg_page || 12 }}
     steps:
       - uses: actions/checkout@v4
-      - run: rustup toolchain install stable --profile minimal --target ${{ matrix.target }} && rustup default stable
+      - if: ${{ !matrix.is_alpine }}
+        uses: dtolnay/rust-toolchain@stable
+        with: { targets: "${{ matrix.target }}" }
       - if: matrix.is_guided
         uses: actions/setup-node@v4
         with: { node-version: 22 }
       - if: matrix.is_guided
         run: |
           rustup component add llvm-tools
-          sudo apt-get update && sudo apt-get install --yes redis-server
+          apt-get update && apt-get install --yes python3 redis-server
           .ci/dist
-          cp target/${{ matrix.target }}/dist/libquorate_node.so quorate.linux-x64-gnu.node
-      - if: matrix.is_guided
-        uses: actions/upload-artifact@v4
-        with: { name: "release-addon-${{ matrix.target }}", path: "*.node", if-no-files-found: error }
-      - if: ${{ !matrix.is_guided }}
-        run: cargo build --profile dist --locked --target ${{ matrix.target }}
-      - name: Pack the program with its settings and its manual
+      # The program is static. The addon cannot be.
+      - if: matrix.is_alpine
         run: |
-          name=quorate-${{ matrix.target }}
+          mkdir target
+          docker run --rm --volume "$PWD:/source" --workdir /source --env JEMALLOC_SYS_WITH_LG_PAGE rust:alpine sh -ec "
+            apk add build-base
+            cargo build --profile dist --locked --target $TARGET --package quorate
+            RUSTFLAGS=-Ctarget-feature=-crt-static cargo build --profile dist --locked --target $TARGET --package quorate-node"
+      - if: ${{ !matrix.is_guided && !matrix.is_alpine }}
+        run: cargo build --profile dist --locked --target "$TARGET" --package quorate --package quorate-node
+      - name: Pack the program with its settings and its manual, and name the addon
+        run: |
+          name=quorate-$TARGET
           mkdir -p "target/distrib/$name"
-          cp -R target/${{ matrix.target }}/dist/quorate README.md CHANGELOG.md LICENSE-* config deploy docs "target/distrib/$name"
+          cp -R "target/$TARGET/dist/quorate${{ matrix.exe }}" README.md CHANGELOG.md LICENSE-* config deploy docs "target/distrib/$name"
           tar -czf "target/distrib/$name.tar.gz" -C target/distrib "$name"
-      - if: runner.os == 'Linux'
+          case $RUNNER_OS in
+            Linux) library=libquorate_node.so ;;
+            macOS) library=libquorate_node.dylib ;;
+            Windows) library=quorate_node.dll ;;
+          esac
+          cp "target/$TARGET/dist/$library" target/distrib/quorate.${{ matrix.addon }}.node
+      - if: matrix.container
         run: |
           cargo install cargo-deb --version '^3' --locked
-          cargo deb --no-build --profile dist --target ${{ matrix.target }} --output target/distrib/
-          sh deploy/image-root.sh target/${{ matrix.target }}/dist/quorate target/release/image
+          cargo deb --package quorate --no-build --profile dist --target "$TARGET" --output target/distrib/
+          sh deploy/image-root.sh "target/$TARGET/dist/quorate" target/release/image
           tar --create --file image-${{ runner.arch }}.tar --directory target/release image
-      - if: runner.os == 'Linux'
+      - if: matrix.container
         uses: actions/upload-artifact@v4
         with: { name: "image-${{ runner.arch }}", path: "image-*.tar" }
       - uses: actions/upload-artifact@v4
         with:
-          name: release-program-${{ matrix.target }}
+          name: release-${{ matrix.target }}
           if-no-files-found: error
           # Not the folder that the archive is made from.
           path: |
             target/distrib/*.tar.gz
             target/distrib/*.deb
-
-  addons:
-    strategy:
-      matrix:
-        include:
-          - { on: ubuntu-22.04-arm, target: aarch64-unknown-linux-gnu }
-          - { on: macos-14, target: aarch64-apple-darwin }
-          - { on: macos-14, target: x86_64-apple-darwin }
-          - { on: windows-2022, target: x86_64-pc-windows-msvc }
-    runs-on: ${{ matrix.on }}
-    defaults: { run: { working-directory: bindings/node } }
-    steps:
-      - uses: actions/checkout@v4
-      - uses: actions/setup-node@v4
-        with: { node-version: 22 }
-      - run: rustup toolchain install stable --profile minimal --target ${{ matrix.target }} && rustup default stable
-      - run: npm install --no-audit --no-fund
-      - run: npx napi build --platform --profile dist --no-js --dts .napi/native.d.ts --target ${{ matrix.target }}
-      - uses: actions/upload-artifact@v4
-        with: { name: "release-addon-${{ matrix.target }}", path: "bindings/node/*.node" }
+            target/distrib/*.node
 
   image:
     needs: programs
@@ -102,14 +106,33 @@ jobs:
           buildah manifest push --all release "docker://$image:latest"
 
   release:
-    needs: [programs, addons, image]
+    needs: [programs, image]
     runs-on: ubuntu-24.04
+    # npm signs the provenance with the id token.
+    permissions: { contents: write, id-token: write }
+    env:
+      QUORATE_REPOSITORY: ${{ github.server_url }}/${{ github.repository }}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
         with: { pattern: "release-*", merge-multiple: true, path: files }
       - name: Pack the npm package with its addons
-        run: node bindings/node/scripts/pack.mjs files/*.node && mv bindings/node/npm/*.tgz files/
+        run: node bindings/node/scripts/pack.mjs files/*.node && cp bindings/node/npm/*.tgz files/
       - run: cd files && sha256sum -- * > SHA256SUMS
       - env: { GH_TOKEN: "${{ github.token }}" }
         run: gh release create "$GITHUB_REF_NAME" files/* --title "$GITHUB_REF_NAME" --notes-file CHANGELOG.md
+      - name: Publish the addons, and then the package that depends on them
+        env: { NPM_TOKEN: "${{ secrets.NPM_TOKEN }}" }
+        working-directory: bindings/node/npm
+        run: |
+          [ -n "$NPM_TOKEN" ] || { echo "left out, because NPM_TOKEN is not set"; exit 0; }
+          registry=$(npm config get registry)
+          npm config set "${registry#https:}:_authToken" "$NPM_TOKEN"
+          for file in ./quorate-{linux,darwin,win32}-*.tgz ./registry/*.tgz; do npm publish --provenance --access public "$file"; done
+      - name: Publish the crate
+        env: { CARGO_REGISTRY_TOKEN: "${{ secrets.CARGO_REGISTRY_TOKEN }}" }
+        run: |
+          [ -n "$CARGO_REGISTRY_TOKEN" ] || { echo "left out, because CARGO_REGISTRY_TOKEN is not set"; exit 0; }
+          rm -r files
+          sed -i "/^\[package\]/a repository = \"$QUORATE_REPOSITORY\"" Cargo.toml
+          rustup update stable && cargo +stable publish --package quorate --allow-dirty
