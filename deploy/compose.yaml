@@ -1,4 +1,4 @@
-# A Colyseus game with any number of processes, and one node that adds the page and a Redis port. game/Containerfile says what it needs.
+# A Colyseus game with any number of processes, and one node that adds the page and a Redis port.
 #   sh deploy/secrets.sh && docker compose -f deploy/compose.yaml up -d --scale game=5     (or podman-compose)
 #   docker compose -f deploy/compose.yaml exec game node play.mjs http://game:2567 http://game:2567
 # The page: http://localhost:7380, any name, the password in deploy/secrets/page.
@@ -17,7 +17,7 @@ services:
   game:
     <<: *member
     image: game
-    build: { context: game, dockerfile: Containerfile }
+    build: { context: .., dockerfile: deploy/game/Containerfile }
     deploy: { replicas: 3 }
   node:
     <<: *member
