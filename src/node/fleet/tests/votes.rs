@@ -57,6 +57,7 @@ async fn a_single_voter_survives_a_newcomer_that_crashes_soon() {
     stays("it has no vote", 3, || vote(&first)).await;
     world.kill(&bad).await;
     assert_eq!(ask(&first[0], "INCR n").await, Reply::Integer(1));
+    wait("its session ends", || first[0].status().sessions == 1).await;
     let both = [first[0].clone(), world.start((3, 0)).await];
     wait("one that keeps running votes", || vote(&both)).await;
 }
