@@ -39,6 +39,7 @@ struct Halted {
     since: Instant,
     reason: String,
     is_told: bool,
+    has_remedy: bool,
 }
 
 /// What this node knows of the loss of a majority.
@@ -66,12 +67,21 @@ impl MajorityLoss {
             since: now,
             reason: String::new(),
             is_told: false,
+            has_remedy: false,
         });
         halted.reason = reason;
         if !halted.is_told && halted.since.elapsed() >= HALT_TOLD_AFTER {
             halted.is_told = true;
             tracing::warn!(reason = halted.reason, "halted: no writes, no linearizable reads");
         }
+    }
+
+    /// Notes why there is no leader and what helps. The first remedy of a halt is logged.
+    pub(crate) fn advise(&self, reason: &str, remedy: &str) {
+        if let Some(halted) = &mut self.0.lock().halted {
+            halted.is_told &= std::mem::replace(&mut halted.has_remedy, true);
+        }
+        self.halt(format!("{reason}; {remedy}"));
     }
 
     /// Notes that there is a leader.

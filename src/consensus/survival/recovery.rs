@@ -18,6 +18,7 @@ use super::silence::LOOK;
 use super::survey::ask;
 use super::takeover;
 use crate::consensus::error::Error;
+use crate::consensus::observers::sources::stale_after;
 use crate::consensus::replica::engine::Phase;
 use crate::consensus::replica::wire::Call;
 use crate::ids::{FormationId, NodeId};
@@ -26,6 +27,8 @@ use crate::time::beat;
 /// How often a cluster is looked at that has a leader with a quorum, unless a process dies. A node
 /// without a cluster looks as often.
 const CALM: Duration = Duration::from_millis(100);
+/// How old the last verdict of the census usually is at most.
+const VERDICT_AGE_MAX: Duration = Duration::from_secs(1);
 
 /// Watches over the majority. Runs until the node is dropped.
 pub(crate) async fn run(shared: Arc<Survival>) {
@@ -110,15 +113,20 @@ async fn step(shared: &Arc<Survival>) {
 
 /// Notes why there is no leader, with the remedy that the census suggests.
 fn halt(shared: &Survival, reason: &str) {
-    let remedy = match shared.census.verdict() {
-        Some(Verdict::Wait(wait)) => format!("; {wait}"),
+    // Observers believe in a dead leader for longer than voters, and would mislead the advice.
+    let delay = stale_after(shared.replica.timing().election_max) + VERDICT_AGE_MAX;
+    let is_due = shared.census.unled_for(shared.has_leader()) >= delay;
+    let remedy = match shared.census.verdict().filter(|_| is_due) {
+        Some(Verdict::Wait(wait)) => wait.to_string(),
         Some(Verdict::Join(_)) => {
-            "; other nodes have a leader: if this lasts, mend the network".to_owned()
+            "other nodes have a leader: if this lasts, mend the network".to_owned()
         }
-        Some(Verdict::Resume(_)) => "; if this lasts, run `quorate recover`".to_owned(),
-        Some(Verdict::Serve | Verdict::Bootstrap) | None => String::new(),
+        Some(Verdict::Resume(_)) => "if this lasts, run `quorate recover`".to_owned(),
+        Some(Verdict::Serve | Verdict::Bootstrap) | None => {
+            return shared.loss.halt(reason.to_owned());
+        }
     };
-    shared.loss.halt(format!("{reason}{remedy}"));
+    shared.loss.advise(reason, &remedy);
 }
 
 /// Returns the incarnation that this node has asked the others to follow, or a new one.
