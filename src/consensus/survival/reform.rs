@@ -72,7 +72,7 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId) {
         return;
     }
     if shared.replica.log.is_durable() {
-        return stop(shared, next);
+        return stop(shared, next).await;
     }
     tracing::warn!(%before, %next, "the cluster was formed anew; following it with its state in place of this node's");
     if let Err(error) = shared.abandon(next).await {
@@ -84,10 +84,12 @@ pub(crate) async fn follow(shared: &Survival, next: FormationId) {
 }
 
 /// Stops a node whose data folder `next` has made obsolete.
-pub(super) fn stop(shared: &Survival, next: FormationId) {
+pub(super) async fn stop(shared: &Survival, next: FormationId) {
     let before = shared.replica.links.formation();
     let why = format!(
         "the cluster went on without this node as {next}; the data here are of {before}: move the data folder away to join anew"
     );
     shared.replica.engines.phase.send_replace(Phase::Failed(why));
+    // A program that embeds the node may keep running. It must not get another write acknowledged.
+    let _stopped = shared.replica.raft().shutdown().await;
 }

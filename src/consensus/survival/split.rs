@@ -185,7 +185,7 @@ pub(super) async fn join(shared: &Survival, view: &View, cluster: &History, age:
         return;
     }
     if replica.log.is_durable() && replica.is_formed() && cluster.replaces(&own) {
-        return reform::stop(shared, formation);
+        return reform::stop(shared, formation).await;
     }
     // A node without a session has served no client.
     let is_clear = cluster.outranks(&own) || shared.has_leader() || !shared.is_current();

@@ -213,7 +213,7 @@ async fn without_locks_nobody_goes_on_until_an_operator_says_so() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_quorum_of_the_old_epoch_stays_apart_and_its_traffic_is_refused() {
+async fn a_quorum_of_the_old_epoch_yields_to_a_recovery_and_their_logs_do_not_mix() {
     let network = MemoryNetwork::new(1);
     let mut nodes = Vec::new();
     for number in 1..=3 {
@@ -223,15 +223,15 @@ async fn a_quorum_of_the_old_epoch_stays_apart_and_its_traffic_is_refused() {
     network.isolate(nodes[0].candidate.placement.address);
     tokio::time::sleep(Duration::from_secs(5)).await;
     nodes[0].consensus.recover().await.unwrap();
-    network.heal();
-    let all: Vec<_> = nodes.iter().collect();
-    let until = Instant::now() + Duration::from_secs(5);
-    gossip_until("time to pass", &all, || Instant::now() > until).await;
-    assert_eq!([epoch(&nodes[0]), epoch(&nodes[1]), epoch(&nodes[2])], [2, 1, 1]);
     write(&nodes[1], "old", "v").await.unwrap();
     write(&nodes[0], "new", "v").await.unwrap();
-    assert_eq!(read(&nodes[2], "new").await, Reply::Nil);
+    network.heal();
+    let all: Vec<_> = nodes.iter().collect();
+    let is_one = || nodes.iter().all(|it| epoch(it) == 2 && it.consensus.shared.is_current());
+    gossip_until("one cluster", &all, is_one).await;
+    assert_ne!(read(&nodes[2], "new").await, Reply::Nil);
     assert_eq!(read(&nodes[0], "old").await, Reply::Nil);
+    assert!(nodes[1].consensus.take_brought().unwrap().is_replaced, "its writes are to be saved");
 }
 
 #[tokio::test(start_paused = true)]

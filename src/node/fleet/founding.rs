@@ -143,6 +143,9 @@ impl Seeker<'_> {
         let (node, consensus) = (self.node, &self.node.0.consensus);
         let view = node.0.membership.view();
         let others = candidates(node, &view);
+        if consensus.is_led() {
+            self.allow_election();
+        }
         let is_settled = !consensus.is_led() && self.look_around(&view, &others).await;
         if self.backup.is_some() {
             let Some(backup) = self.backup.take_if(|_| is_settled) else { return Ok(()) };
@@ -173,6 +176,12 @@ impl Seeker<'_> {
         Ok(())
     }
 
+    fn allow_election(&mut self) {
+        if std::mem::take(&mut self.is_held) {
+            self.node.0.consensus.hold_election(false);
+        }
+    }
+
     /// Passes what a node without a leader sees to consensus. Returns whether the seeds are settled.
     async fn look_around(&mut self, view: &View, others: &[Candidate]) -> bool {
         let (node, consensus, config) = (self.node, &self.node.0.consensus, &self.node.0.config);
@@ -185,9 +194,11 @@ impl Seeker<'_> {
         }
         let known = node.0.fleet.contacts.lock();
         let has_answers = are_settled(&known, others, config.cluster.bootstrap_expect == 0);
-        if self.is_held && (has_answers || self.started.elapsed() >= SILENCE) {
-            self.is_held = false;
-            consensus.hold_election(false);
+        // The census needs a moment to ask another cluster whether it has replaced this one.
+        let is_rival =
+            |it: &Candidate| it.formation.is_some() && it.formation != consensus.formation();
+        if has_answers && !others.iter().any(is_rival) || self.started.elapsed() >= SILENCE {
+            self.allow_election();
         }
         let is_settled = has_answers && self.started.elapsed() >= CALLERS_WAIT;
         let stored = others.iter().filter(|it| it.formation.is_none()).filter_map(|it| {
