@@ -20,7 +20,7 @@ function data(what, value) {
 }
 
 /**
- * Asks the addon. A platform without one has no cluster, and so neither claims nor streams.
+ * Asks the addon. A platform without one has no cluster, and so no byte streams.
  *
  * @param {any} shared
  * @param {string} method
@@ -28,7 +28,7 @@ function data(what, value) {
  * @returns {Promise<any>}
  */
 function ask(shared, method, ...words) {
-  if (!shared.native[method]) return Promise.reject(new QuorateError("ERR", "claims and byte streams need the addon, which this platform lacks"));
+  if (!shared.native[method]) return Promise.reject(new QuorateError("ERR", "byte streams need the addon, which this platform lacks"));
   return shared.ask((/** @type {number} */ call) => shared.native[method](call, ...words));
 }
 

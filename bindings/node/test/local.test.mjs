@@ -94,3 +94,16 @@ test("a fleet in the environment is refused", async () => {
   const program = `process.env.QUORATE_URL = "quorate://5e@a"; try { new ClusterPresence(); } catch ({ code, message }) { console.log(code, message); }`;
   assert.match((await evaluate(program)).out, /^CONFIG .*QUORATE_URL .*no addon/);
 });
+
+test("claims work within the process", async () => {
+  const program = `
+    const node = new (await import("quorate")).Node();
+    const first = await node.claim("room:a");
+    const seen = [await node.claim("room:a"), (await node.owner("room:a")).epoch === first.epoch];
+    await first.release("kept");
+    const second = await node.claim(await new Promise((resolve) => node.vacant("room:", resolve)));
+    seen.push(String(second.saved), second.epoch > first.epoch, first.lost.aborted, await first.save("late").catch(({ code }) => code));
+    await second.finish();
+    console.log(JSON.stringify([...seen, await node.saved("room:a")]));`;
+  assert.deepEqual(JSON.parse((await evaluate(program)).out), [null, true, "kept", true, false, "LOST", null]);
+});

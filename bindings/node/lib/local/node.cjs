@@ -4,6 +4,7 @@
 // other processes is passed over.
 "use strict";
 
+const { Claims } = require("./claims.cjs");
 const { Keyspace, OK, refused } = require("./keyspace.cjs");
 const { CALLS } = require("./rooms.cjs");
 
@@ -73,6 +74,8 @@ function localNode(missing) {
       this.responders = new Map();
       this.asked = new Map();
       this.requests = 0;
+      this.claims = new Claims((listener, ...values) => this.put(REQUEST, listener, values));
+      for (const name of ["claim", "useClaim", "owner", "saved", "vacant"]) this[name] = (call, ...words) => this.answer(call, () => this.claims[name](...words));
     }
 
     put(kind, to, value) {
@@ -136,6 +139,7 @@ function localNode(missing) {
 
     endRespond(number) {
       this.responders.delete(number);
+      this.claims.watchers.delete(number);
     }
 
     request(call, channel, payload, timeoutMs, asBuffers) {

@@ -47,6 +47,7 @@ const CALLS = {
     return true;
   },
   remove: (ask, room) => ask("HDEL", KEY, room) === 1,
+  removeOf: (ask, room, process) => JSON.parse(ask("HGET", KEY, room))?.processId === process && CALLS.remove(ask, room),
   cleanup: (ask, process) => {
     const rows = all(ask).map((text) => JSON.parse(text));
     return rows.filter(({ processId, roomId }) => processId === process && CALLS.remove(ask, roomId)).length;
