@@ -1,0 +1,173 @@
+// Finds where in the program a closure was written and what it has captured, and makes the same closure in another process.
+// Invariant: only this process' own source is compiled. A save names a closure by the digest of its text, and never holds the text.
+"use strict";
+
+const { compileFunction } = require("node:vm");
+const { scopesOf } = require("./inspect.cjs");
+const { firstScopesOf, hasIdentity } = require("./program.cjs");
+const { assigns, digestOf, fieldsGiven, findByDigest, isArrow, methodsOf, textOf, variablesIn } = require("./source.cjs");
+
+/** @typedef {import("./program.cjs").Home} Home */
+/** @typedef {import("./inspect.cjs").Scope} Scope */
+/** @typedef {{ value: any }} Cell A variable of closures that were made here. */
+/** @typedef {{ name: string, value: any, isMutable: boolean, scope?: Scope, cell?: Cell }} Variable */
+/**
+ * What all closures with one text have in common.
+ *
+ * @typedef {object} Site
+ * @property {string} text
+ * @property {string} digest
+ * @property {string[]} names the words that may be variables
+ * @property {boolean} usesThis whether it takes `this` from the code around it
+ * @property {Home[]} homes
+ * @property {string[]} fields the fields to which the code around it assigns it
+ * @property {Map<string, boolean>} mutable
+ * @property {Closure} [bare] the description of each such closure, if they capture nothing
+ */
+/** @typedef {{ site: Site, home?: Home, variables: Variable[], written?: string, self?: object }} Closure `written` is a module's variable that it assigns. */
+
+/** The scope of each closure that was made here. @type {WeakMap<object, { cells: Map<string, Cell>, home?: Home, self?: object }>} */
+const environments = new WeakMap();
+/** @type {Map<string, Function | null>} */
+const factories = new Map();
+
+/** Compiles a function that evaluates `text` in a given scope. Returns null if the text needs its class, as `super` does. @param {string} text */
+function factoryOf(text) {
+  for (const expression of [`(${text}\n)`, `Object.values(Object.values(Object.getOwnPropertyDescriptors({ ${text}\n }))[0]).find(Boolean)`]) {
+    try {
+      if (!factories.has(text)) factories.set(text, compileFunction(`with (this) return function () { "use strict"; return ${expression}; };`, [], { filename: "moved-closure" }));
+    } catch {
+      // A method is no expression, so the second form may still fit.
+    }
+  }
+  if (!factories.has(text)) factories.set(text, null);
+  return factories.get(text);
+}
+
+/** @param {Scope[]} scopes @param {string} name */
+const scopeWith = (scopes, name) => scopes.find(({ object }) => Object.hasOwn(object, name));
+
+/** Returns the smallest parts of a home that contain a text. @param {Home} home @param {string} text */
+function partsWith({ code }, text) {
+  const methods = methodsOf(code.prototype).map(([, method]) => method).filter((method) => textOf(method).includes(text));
+  return methods.length > 0 ? methods : [code];
+}
+
+/** Returns the home that begins last before a location. @param {Site} site @param {import("./inspect.cjs").Location | undefined} location */
+function nearestHome({ homes, text }, location) {
+  const position = (/** @type {any} */ at) => at.lineNumber * 2 ** 26 + at.columnNumber;
+  const starts = homes.flatMap((home) => partsWith(home, text).map((part) => ({ home, at: firstScopesOf(part).location })));
+  const near = starts.filter(({ at }) => at && at.scriptId === location?.scriptId);
+  if (near.length === 1) return near[0].home;
+  return near.filter(({ at }) => position(at) <= position(location)).sort((a, b) => position(b.at) - position(a.at))[0]?.home;
+}
+
+class Closures {
+  /** @type {Map<string, Site>} */
+  #sites = new Map();
+  /** Closures whose variables never change. @type {WeakMap<Function, Closure>} */
+  #constant = new WeakMap();
+  /** @type {Map<string, string>} */
+  #texts = new Map();
+
+  /** @param {import("./program.cjs").Program} program */
+  constructor(program) {
+    this.program = program;
+  }
+
+  /** @param {string} text */
+  siteOf(text) {
+    let site = this.#sites.get(text);
+    if (!site) {
+      const names = variablesIn(text);
+      const homes = [...this.program.homes.values()].filter((home) => home.text !== text && home.text.includes(text));
+      const fields = homes.flatMap((home) => fieldsGiven(home.text, text));
+      site = { text, digest: digestOf(text), names: [...names], usesThis: isArrow(text) && (names.has("this") || names.has("super")), homes, fields, mutable: new Map() };
+      this.#sites.set(text, site);
+    }
+    return site;
+  }
+
+  /** Returns where a closure is from, and the present values of its variables. @param {Function} callback @returns {Closure} */
+  describe(callback) {
+    const known = this.#constant.get(callback);
+    if (known) return known;
+    const site = this.siteOf(textOf(callback));
+    const closure = site.bare ?? this.#inspect(callback, site);
+    if (closure.variables.every(({ isMutable, value }) => !isMutable && value !== undefined)) this.#constant.set(callback, closure);
+    return closure;
+  }
+
+  /** @param {Function} callback @param {Site} site @returns {Closure} */
+  #inspect(callback, site) {
+    const { scopes, location } = scopesOf(callback);
+    const made = scopes.map(({ object }) => environments.get(object)).find(Boolean);
+    const home = made ? made.home : nearestHome(site, location);
+    const outer = made || !home ? 1 : firstScopesOf(home.code).scopes.length;
+    /** @type {Closure} */
+    const closure = { site, home, variables: [], self: made?.self };
+    for (const name of site.names) {
+      const scope = scopeWith(scopes, name);
+      if (!scope) continue;
+      const cell = environments.get(scope.object)?.cells.get(name);
+      if (cell || scopes.indexOf(scope) < scopes.length - outer) {
+        const value = scope.object[name];
+        if (!site.mutable.has(name)) site.mutable.set(name, (home ? partsWith(home, site.text).map(textOf) : [site.text]).some((text) => assigns(text, name)));
+        const isMutable = Boolean(site.mutable.get(name)) || (!home && !hasIdentity(value));
+        closure.variables.push({ name, value, isMutable, scope, cell });
+      } else if (assigns(site.text, name)) {
+        closure.written = name;
+      }
+    }
+    const isOnlyOne = home && site.homes.length === 1 && home.text.indexOf(site.text) === home.text.lastIndexOf(site.text);
+    if (isOnlyOne && !made && closure.variables.length === 0) site.bare = closure;
+    return closure;
+  }
+
+  /** Returns why a closure cannot be made from its text. @param {Closure} closure */
+  faultOf({ site, written }) {
+    if (written) return `assigns the module's variable '${written}'`;
+    const needsOuter = site.text.startsWith("class") || (isArrow(site.text) && /\barguments\b/.test(site.text)) || /\b(super|import)\s*[.(]/.test(site.text);
+    return needsOuter || !factoryOf(site.text) ? "uses a private name, `super`, `import` or `arguments`, or is a class" : undefined;
+  }
+
+  /** Returns this process' text with a digest. @param {Home | undefined} home @param {number} length @param {string} digest */
+  find(home, length, digest) {
+    const key = `${home?.name} ${digest}`;
+    const text = this.#texts.get(key) ?? (home && findByDigest(home.text, length, digest));
+    if (text) this.#texts.set(key, text);
+    return text;
+  }
+
+  /**
+   * Evaluates a part of this process' source.
+   *
+   * @param {string} text
+   * @param {Function} neighbour a function that sees the same variables of modules
+   * @param {{ cells: Map<string, Cell>, home?: Home, self?: object }} captured
+   */
+  make(text, neighbour, captured) {
+    const environment = Object.create(null);
+    /** @type {Scope[] | undefined} */
+    let copy;
+    // The inspector gives only copies of a module's variables. One copy serves until the running code returns.
+    const read = (/** @type {string} */ name) => {
+      if (!copy) Promise.resolve().then(() => (copy = undefined));
+      return scopeWith((copy ??= scopesOf(neighbour).scopes), name)?.object[name];
+    };
+    for (const name of variablesIn(text)) {
+      const cell = captured.cells.get(name);
+      const scope = cell ? undefined : scopeWith(firstScopesOf(neighbour).scopes, name);
+      if (cell) Object.defineProperty(environment, name, { get: () => cell.value, set(value) { cell.value = value; } });
+      if (!scope) continue;
+      const isConstant = typeof scope.object[name] === "function" || /^[A-Z]|^import_|_\d$/.test(name);
+      Object.defineProperty(environment, name, isConstant ? { value: read(name) } : { get: () => read(name) });
+    }
+    environments.set(environment, captured);
+    const made = /** @type {Function} */ (factoryOf(text)).call(environment).call(captured.self);
+    if (typeof made === "function" && captured.cells.size === 0) this.#constant.set(made, { site: this.siteOf(text), variables: [], home: captured.home, self: captured.self });
+    return made;
+  }
+}
+
+module.exports = { Closures };

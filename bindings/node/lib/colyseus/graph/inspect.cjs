@@ -1,0 +1,104 @@
+// Reads what JavaScript hides: the variables of a closure, the parts of a bound function, and private fields.
+// It uses a session of `node:inspector` inside this process, which opens no port and never enables the debugger.
+// A call takes about 0.3 ms, so callers cache the results.
+"use strict";
+
+const { runInThisContext } = require("node:vm");
+
+const GROUP = "quorate";
+const BOX = 'globalThis[Symbol.for("quorate.inspected")]';
+
+/** @typedef {{ description: string, object: Record<string, any> }} Scope */
+/** @typedef {{ scriptId: string, lineNumber: number, columnNumber: number }} Location */
+
+/** @type {import("node:inspector").Session | undefined} */
+let session;
+/** Passes values between this module and the inspector. @type {{ value?: any }} */
+let box;
+let boxId = "";
+
+/** A session of the same thread answers before `post` returns. @param {string} method @param {object} parameters @returns {any} */
+function post(method, parameters) {
+  let answer;
+  session?.post(method, parameters, (_, result) => (answer = result));
+  return answer;
+}
+
+/** Returns whether this runtime has an inspector. */
+function canInspect() {
+  if (box) return boxId !== "";
+  box = runInThisContext(`${BOX} ??= {}`);
+  try {
+    session = new (require("node:inspector").Session)();
+    session.connect();
+    boxId = post("Runtime.evaluate", { expression: BOX }).result.objectId;
+  } catch {
+    session = undefined;
+  }
+  return boxId !== "";
+}
+
+/** Returns the value that the inspector describes. @param {any} remote */
+function fetchValue({ objectId, unserializableValue, value }) {
+  if (!objectId && !unserializableValue) return value;
+  post("Runtime.callFunctionOn", { objectId: boxId, functionDeclaration: "function (value) { this.value = value; }", arguments: [{ objectId, unserializableValue }] });
+  return box.value;
+}
+
+/**
+ * Returns hidden properties of an object, such as `[[Scopes]]` or `#count`.
+ *
+ * @param {object} object
+ * @param {string[]} names
+ * @returns {Record<string, any>}
+ */
+function hiddenOf(object, names) {
+  if (!canInspect()) return {};
+  box.value = object;
+  try {
+    const { objectId } = post("Runtime.callFunctionOn", { objectId: boxId, functionDeclaration: "function () { return this.value; }", objectGroup: GROUP }).result;
+    const { internalProperties = [], privateProperties = [] } = post("Runtime.getProperties", { objectId, ownProperties: true });
+    const found = [...internalProperties, ...privateProperties].filter(({ name, value }) => value && names.includes(name));
+    return Object.fromEntries(found.map(({ name, value }) => [name, fetchValue(value)]));
+  } finally {
+    box.value = undefined;
+    post("Runtime.releaseObjectGroup", { objectGroup: GROUP });
+  }
+}
+
+/**
+ * Returns where a function is defined, and copies of its scopes: the innermost first, without the global one.
+ *
+ * @param {Function} callback
+ * @returns {{ scopes: Scope[], location?: Location }}
+ */
+function scopesOf(callback) {
+  const hidden = hiddenOf(callback, ["[[Scopes]]", "[[FunctionLocation]]"]);
+  /** @type {Scope[]} */
+  const scopes = Array.from(hidden["[[Scopes]]"] ?? []);
+  return { scopes: scopes.filter(({ description }) => description !== "Global" && description !== "Script"), location: hidden["[[FunctionLocation]]"] };
+}
+
+/** Returns the target, the `this` and the arguments of a bound function. @param {Function} callback @returns {any[] | undefined} */
+function partsOfBound(callback) {
+  const hidden = hiddenOf(callback, ["[[TargetFunction]]", "[[BoundThis]]", "[[BoundArgs]]"]);
+  return hidden["[[TargetFunction]]"] && [hidden["[[TargetFunction]]"], hidden["[[BoundThis]]"], ...Array.from(hidden["[[BoundArgs]]"])];
+}
+
+/**
+ * Sets a private field. Throws if the runtime does not allow it.
+ *
+ * @param {object} object
+ * @param {string} name a name from this process' own source, with its `#`
+ * @param {unknown} value
+ */
+function setPrivate(object, name, value) {
+  canInspect();
+  const job = (box.value = { object, value, isDone: false });
+  // Only the console's mode may name a private field outside its class.
+  post("Runtime.evaluate", { expression: `${BOX}.value.object.${name} = ${BOX}.value.value, ${BOX}.value.isDone = true`, replMode: true, silent: true, objectGroup: GROUP });
+  box.value = undefined;
+  if (!job.isDone) throw new Error(`the private field ${name} cannot be set`);
+}
+
+module.exports = { canInspect, hiddenOf, partsOfBound, scopesOf, setPrivate };

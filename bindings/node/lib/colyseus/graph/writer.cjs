@@ -1,0 +1,246 @@
+// Writes a graph of objects as a table of plain data, and names what cannot be written. `reader.cjs` makes the graph again.
+// A reference is `[row]`, or `[where, name]` for something that the next process has for itself. Other values stand as they are.
+// Invariant: the walk uses no recursion and calls no getter of the game.
+"use strict";
+
+const { types } = require("node:util");
+const { canInspect } = require("./inspect.cjs");
+const { OBJECT } = require("./kinds.cjs");
+const { labelOf } = require("./origin.cjs");
+const { dataOf, hasIdentity } = require("./program.cjs");
+
+const OBJECTS_MAX = 500_000;
+const PATH_MAX = 12;
+const LEAVE_OUT = "If onCreate makes it anew, name its field in 'leaveOut'; else carry it with onCacheRoom and onRestoreRoom";
+
+/**
+ * What the graph belongs to.
+ *
+ * @typedef {object} Host
+ * @property {any} self the room
+ * @property {Map<string, any>} anchors objects of which each copy of the room has its own, by name
+ * @property {Set<string>} leaveOut fields of the room, and others as `Class.field`
+ * @property {(handle: any) => Function | undefined} [callbackOf] returns the callback of a timer
+ * @property {(value: any) => string | undefined} [titleOf] returns the words with which a path through an object begins
+ * @property {(value: any) => any} [currentOf] returns the object that has replaced one
+ * @property {(value: any) => boolean} [isService]
+ * @property {(Class: Function) => number | undefined} [numberOfClass]
+ * @property {(number: number) => { Class: Function, added: string[] }} [classOfNumber]
+ */
+/** @typedef {{ kind: string, where?: any[], declared: string[] }} SavedClass */
+/** @typedef {{ special?: any[][], hidden?: any[][], lock?: "freeze" | "seal" | "preventExtensions", isRecord?: boolean }} Extras */
+/** @typedef {[layout: number, label: number, data: any, extras: Extras | undefined, ...fields: any[]]} Row */
+/** @typedef {{ release: string, classes: SavedClass[], layouts: Array<[number, string[]]>, rows: Row[], roots: Array<[string, any]> }} Graph */
+/** @typedef {import("./classes.cjs").Info} Info */
+
+/** @param {Host} host @param {any} object @param {Info} info @returns {(key: string | symbol) => boolean} */
+const leftOutOf = ({ leaveOut, self }, object, { chain }) => (key) =>
+  leaveOut.size > 0 && typeof key === "string" && ((object === self && leaveOut.has(key)) || chain.some(({ name }) => leaveOut.has(`${name}.${key}`)));
+
+/** Tells apart the objects of a cache, such as levels. @param {object} value */
+const identityOf = (value) => String(dataOf(value).filter(([key, field]) => ["id", "name", "key"].includes(key) && !hasIdentity(field)));
+
+class Writer {
+  /** The object of each row. @type {any[]} */
+  values = [];
+  /** The first thing that cannot move, with its path and a remedy. @type {string | undefined} */
+  obstacle;
+  /** @type {Map<any, any[]>} */
+  #references = new Map();
+  /** For each row, the row in which it was found. @type {number[]} */
+  #parents = [];
+  /** @type {any[]} */
+  #keys = [];
+  #at = -1;
+  /** @type {Map<Info, { number: number, layouts: Map<string, number>, last: number }>} */
+  #seen = new Map();
+  /** @type {Array<[number, () => void]>} */
+  #later = [];
+  /** @type {Map<unknown, any>} */
+  #memos = new Map();
+  /** @type {Map<unknown, number>} */
+  #numbers = new Map();
+  #isFirst = false;
+  /** @type {Graph} */
+  #graph;
+
+  /** @param {import("./classes.cjs").Classes} classes @param {import("./origin.cjs").Origin} origin @param {Host} host */
+  constructor(classes, origin, host) {
+    this.classes = classes;
+    this.origin = origin;
+    this.host = host;
+    this.#graph = { release: classes.program.digest, classes: [], layouts: [], rows: [], roots: [] };
+    for (const [name, value] of host.anchors) if (hasIdentity(value)) this.#references.set(value, ["anchor", name]);
+  }
+
+  /** Writes the graph of a room that was just created, and notes its objects in the origin. @param {Array<[string, any]>} roots */
+  writeFirst(roots) {
+    this.#isFirst = true;
+    this.classes.program.addLateValues();
+    return this.write(roots);
+  }
+
+  /** @param {Array<[string, any]>} roots */
+  write(roots) {
+    const { rows } = this.#graph;
+    this.#graph.roots = roots.map(([name, value]) => [name, this.put(value, name)]);
+    do {
+      while (rows.length < this.values.length) rows.push(this.#row(this.values[(this.#at = rows.length)]));
+      for (const [at, work] of this.#later.splice(0)) {
+        this.#at = at;
+        work();
+      }
+    } while (rows.length < this.values.length);
+    return this.#graph;
+  }
+
+  /** Returns what stands for a value that the current object holds under `key`. @param {any} value @param {unknown} key @returns {any} */
+  put(value, key, isCaptured = false) {
+    if (!hasIdentity(value)) return value;
+    if (isCaptured && this.#isFirst && typeof value === "object") this.origin.captured.add(value);
+    let reference = this.#references.get(value);
+    if (!reference) this.#references.set(value, (reference = this.#refer(value, key) ?? []));
+    return reference;
+  }
+
+  /** @param {any} value @param {unknown} key */
+  #refer(value, key) {
+    const { origin, classes } = this;
+    const current = this.host.currentOf?.(value) ?? value;
+    if (current !== value) return this.put(current, key);
+    const name = classes.program.names.get(value);
+    if (name !== undefined) return ["program", name];
+    if (typeof value === "symbol") return Symbol.keyFor(value) === undefined ? this.refuse(`holds ${String(value)}`, "Use Symbol.for, or a constant of a module") : ["symbol", Symbol.keyFor(value)];
+    if (this.values.length >= OBJECTS_MAX) return this.refuse(`leads to more than ${OBJECTS_MAX} objects`);
+    if (this.#isFirst) this.#note(value, key);
+    const isShared = this.values[this.#at] === this.host.self && origin.isCommon(value) && ![Object, Array].includes(value.constructor);
+    if (origin.services.has(value) || (isShared && origin.labels.has(value))) return ["twin", origin.labels.get(value), `${this.#path()}.${String(key)}`, origin.services.has(value) ? undefined : identityOf(value)];
+    this.#parents.push(this.#at);
+    this.#keys.push(key);
+    return [this.values.push(value) - 1];
+  }
+
+  /** @param {any} value @param {unknown} key */
+  #note(value, key) {
+    const { origin, classes, host } = this;
+    const [info, parent] = [classes.infoOf(value), this.values[this.#at]];
+    origin.add(value, labelOf(origin.labels.get(parent) ?? 0, key), info);
+    if (info.kind !== OBJECT) return;
+    if (info.Class === Object) {
+      if (typeof key === "string") origin.records.set(value, Object.keys(value));
+    } else if (host.isService?.(value) || origin.looksLikeService(value, (inner) => !classes.infoOf(inner).kind.isFinal)) {
+      origin.services.add(value);
+    }
+  }
+
+  /** @param {any} value @returns {Row} */
+  #row(value) {
+    const { origin, classes } = this;
+    const info = classes.infoOf(value);
+    const { kind } = info;
+    const isProxy = !kind.Base && types.isProxy(value);
+    if (info.isOpaque || isProxy) {
+      this.refuse(`is a ${isProxy ? "Proxy" : info.Class?.name || "native object"}, whose contents cannot be read`);
+      return [0, 0, undefined, undefined];
+    }
+    /** @type {Row} */
+    const row = [0, 0, kind.write?.(value, this), undefined];
+    const isLeftOut = leftOutOf(this.host, value, info);
+    const names = [];
+    for (const key of (kind.keys ?? Reflect.ownKeys)(value)) {
+      if (isLeftOut(key)) continue;
+      const field = /** @type {PropertyDescriptor} */ (Object.getOwnPropertyDescriptor(value, key));
+      if (field.writable && field.enumerable && typeof key === "string") {
+        names.push(key);
+        row.push(this.put(field.value, key));
+      } else {
+        const parts = Object.entries(field).map(([part, held]) => [part, this.put(held, part === "value" ? key : `${part} ${String(key)}`)]);
+        ((row[3] ??= {}).special ??= []).push([this.put(key, key), parts, names.length]);
+      }
+    }
+    if (info.privates.length + info.tables.length > 0) (row[3] ??= {}).hidden = this.#hidden(value, info, isLeftOut);
+    if (!Object.isExtensible(value)) (row[3] ??= {}).lock = Object.isFrozen(value) ? "freeze" : Object.isSealed(value) ? "seal" : "preventExtensions";
+    if (origin.records.get(value)?.every((key) => Object.hasOwn(value, key))) (row[3] ??= {}).isRecord = true;
+    if (!info.isBuiltIn || typeof value === "function" || row[3]?.isRecord || origin.captured.has(value)) row[1] = origin.labels.get(value) ?? 0;
+    row[0] = this.#layout(info, names);
+    return row;
+  }
+
+  /** @param {object} value @param {Info} info @param {(key: string) => boolean} isLeftOut */
+  #hidden(value, info, isLeftOut) {
+    const { privates, Class } = info;
+    if (privates.length > 0 && (!canInspect() || new Set(privates).size < privates.length || (Class.length > 0 && !this.origin.labels.has(value)))) {
+      this.refuse(`is a ${Class.name} with the private field ${privates[0]}`, "Use ordinary fields, or give the arguments of its constructor defaults");
+    }
+    return this.classes.hiddenFields(value, info).filter(([name]) => !isLeftOut(name)).map(([name, field]) => [name, this.put(field, name)]);
+  }
+
+  /** Returns the number of a class with a list of fields. @param {Info} info @param {string[]} names */
+  #layout(info, names) {
+    const { classes, layouts } = this.#graph;
+    let seen = this.#seen.get(info);
+    if (!seen) {
+      const number = classes.push({ kind: info.kind.name, where: this.#whereIs(info), declared: info.declared }) - 1;
+      this.#seen.set(info, (seen = { number, layouts: new Map(), last: -1 }));
+    }
+    const last = seen.last < 0 ? undefined : layouts[seen.last][1];
+    if (last?.length === names.length && last.every((name, at) => name === names[at])) return seen.last;
+    const key = JSON.stringify(names);
+    seen.last = seen.layouts.get(key) ?? layouts.push([seen.number, names]) - 1;
+    seen.layouts.set(key, seen.last);
+    return seen.last;
+  }
+
+  /** Returns how the next process finds a class. @param {Info} info */
+  #whereIs({ kind, Class, isBuiltIn }) {
+    if (kind.isFinal || !Class || Class === kind.Base) return undefined;
+    const { program } = this.classes;
+    const number = this.host.numberOfClass?.(Class);
+    if (number !== undefined) return ["host", number];
+    // Under Jest, the same built-in class exists twice.
+    if (isBuiltIn && program.values.has(`global ${Class.name}`)) return ["program", `global ${Class.name}`];
+    if (program.names.has(Class)) return ["program", program.names.get(Class)];
+    if (this.origin.classes.get(Class.name) === Class) return ["origin", Class.name];
+    return this.refuse(`is a ${Class.name || "nameless class"}, which the room's code does not name`, "Add the class to 'classes', or name the field in 'leaveOut'");
+  }
+
+  #path() {
+    const steps = [];
+    for (let at = this.#at; at >= 0; at = this.#parents[at]) {
+      const [title, key] = [this.host.titleOf?.(this.values[at]), this.#keys[at]];
+      steps.push(title ?? (this.#parents[at] < 0 ? key : typeof key === "number" ? `[${key}]` : key && `.${String(key).slice(0, 40)}`));
+      if (title) break;
+    }
+    steps.reverse();
+    return steps.length > PATH_MAX ? `${steps.slice(0, PATH_MAX).join("")}…` : steps.join("");
+  }
+
+  /** Notes that the current object cannot move. @param {string} why @returns {undefined} */
+  refuse(why, remedy = LEAVE_OUT) {
+    this.obstacle ??= `${this.#path()} ${why}. ${remedy}`;
+  }
+
+  /** Returns whether a part of a row refers to another row. @param {unknown} part */
+  isReference(part) {
+    return Array.isArray(part) && this.#references.get(this.values[part[0]]) === part;
+  }
+
+  /** Runs `work` for the current object when all objects are known. @param {() => void} work */
+  later(work) {
+    this.#later.push([this.#at, work]);
+  }
+
+  /** Computes something once for each save. @template T @param {unknown} key @param {() => T} compute @returns {T} */
+  memo(key, compute) {
+    if (!this.#memos.has(key)) this.#memos.set(key, compute());
+    return this.#memos.get(key);
+  }
+
+  /** Returns the same number for the same value. @param {unknown} value */
+  numberOf(value) {
+    if (!this.#numbers.has(value)) this.#numbers.set(value, this.#numbers.size);
+    return this.#numbers.get(value);
+  }
+}
+
+module.exports = { Writer, identityOf, leftOutOf };

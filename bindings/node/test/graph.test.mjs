@@ -1,0 +1,242 @@
+// Graphs of objects are saved and restored as the contents of a room are, without Colyseus. `SEED=n` repeats one random graph.
+import assert from "node:assert/strict";
+import { EventEmitter } from "node:events";
+import { Socket } from "node:net";
+import { test } from "node:test";
+import { deserialize, serialize } from "node:v8";
+import { Classes } from "../lib/colyseus/graph/classes.cjs";
+import { differences } from "../lib/colyseus/graph/compare.cjs";
+import { Origin } from "../lib/colyseus/graph/origin.cjs";
+import { Program } from "../lib/colyseus/graph/program.cjs";
+import { Reader } from "../lib/colyseus/graph/reader.cjs";
+import { Writer } from "../lib/colyseus/graph/writer.cjs";
+
+const GRAPHS = 300;
+const WEAPONS = [{ id: "bow" }, { id: "axe" }];
+const NIGHT = Symbol("night");
+
+const indexes = new Map();
+
+/** Creates a room as a process would. */
+function create(Game, leaveOut = []) {
+  if (!indexes.has(Game)) indexes.set(Game, new Classes(new Program([["Game", Game]])));
+  const self = new Game();
+  const side = { self, roots: [["this", self]], classes: indexes.get(Game), origin: new Origin(), host: { self, anchors: new Map(), leaveOut: new Set(leaveOut) } };
+  new Writer(side.classes, side.origin, side.host).writeFirst(side.roots);
+  return side;
+}
+
+function save({ classes, origin, host, roots }) {
+  const writer = new Writer(classes, origin, host);
+  const bytes = serialize(writer.write(roots));
+  if (writer.obstacle) throw new Error(writer.obstacle);
+  return bytes;
+}
+
+function move(side, Game = side.self.constructor) {
+  const next = create(Game, side.host.leaveOut);
+  new Reader(next.classes, next.origin, next.host, deserialize(save(side))).read();
+  return next;
+}
+
+class Unit {
+  constructor({ name }) {
+    this.name = name;
+  }
+}
+class Bag extends Map {}
+class Row extends Array {}
+
+let pick = () => 0;
+function seed(state) {
+  pick = (count) => ((state = (Math.imul(state, 1103515245) + 12345) >>> 0) >>> 8) % count;
+}
+
+class Random {
+  constructor() {
+    this.grow(pick(20));
+  }
+
+  /** Adds objects, and links them at random with each other and with those that are there. */
+  grow(count) {
+    const one = (list) => list[pick(list.length)];
+    const memory = new ArrayBuffer(16);
+    const holders = [() => ({}), () => Object.create(null), () => [], () => new Map(), () => new Set(), () => new Unit({ name: pick(9) }), () => new Bag(), () => new Row()];
+    const leaves = [
+      () => one([0, -0, NaN, Infinity, 1.5, 2n ** 70n, "", "\ud83d", null, undefined, true, NIGHT, Symbol.for("day"), Unit, Math.max, ...WEAPONS]),
+      () => one([new Date(pick(1e6)), /a+/gi, Buffer.from([pick(256)]), new Int16Array(memory, 2 * pick(4), 2).fill(pick(99)), Object.freeze([{}]), [3], ["program", "Unit"]]),
+    ];
+    const all = [this, ...Object.values(this).filter((old) => old instanceof Unit || old instanceof Map), ...Array.from({ length: count }, () => one(holders)())];
+    for (let link = 0; link < 4 * count; link++) {
+      const [holder, value] = [pick(8) ? one(all) : this, pick(2) ? one(all) : one(leaves)()];
+      const key = one(["a", "b", "c", "d", "7", "__proto__", "toString", "a b", NIGHT]);
+      if (pick(12) === 0) delete holder[key];
+      else if (holder instanceof Map && pick(5)) holder.set(pick(2) ? one(all) : key, value);
+      else if (holder instanceof Set && pick(5)) holder.add(value);
+      else if (Array.isArray(holder) && pick(9)) holder.push(value);
+      else if (Array.isArray(holder) && key === "7") holder[key] = value;
+      else Object.defineProperty(holder, key, { value, enumerable: pick(9) > 0, writable: pick(9) > 0, configurable: true });
+    }
+  }
+}
+
+/** Lists all that a graph holds, with a number in place of each object. It shares no code with the package. */
+function flatten(root) {
+  const numbers = new Map([[root, 0]]);
+  const name = (value) => {
+    if (WEAPONS.includes(value)) return `weapon ${value.id}`;
+    if (typeof value !== "object" || value === null) return value;
+    if (!numbers.has(value)) numbers.set(value, numbers.size);
+    return { object: numbers.get(value) };
+  };
+  const rows = [];
+  for (const object of numbers.keys()) {
+    const fields = Reflect.ownKeys(object).map((key) => [key, Object.values(Object.getOwnPropertyDescriptor(object, key)).map(name)]);
+    const entries = object instanceof Map || object instanceof Set ? [...object.entries()].flat().map(name) : [];
+    const inner = object instanceof Int16Array ? [name(object.buffer), object.byteOffset] : [Date, RegExp, ArrayBuffer].some((Class) => object instanceof Class) && object;
+    rows.push([Object.getPrototypeOf(object)?.constructor, Object.isFrozen(object), fields, entries, inner]);
+  }
+  return rows;
+}
+
+test("random graphs are the same after each of three moves", () => {
+  for (const number of process.env.SEED ? [Number(process.env.SEED)] : Array(GRAPHS).keys()) {
+    seed(number);
+    let side = create(Random);
+    for (let round = 0; round < 3; round++) {
+      side.self.grow(pick(30));
+      const [before, next] = [flatten(side.self), move(side)];
+      assert.deepEqual(flatten(next.self), before, process.env.SEED ? undefined : `SEED=${number}`);
+      assert.deepEqual(differences(side.classes, side, next, () => false), [], `SEED=${number}`);
+      side = next;
+    }
+  }
+  assert.deepEqual(WEAPONS, [{ id: "bow" }, { id: "axe" }]);
+});
+
+test("a comparison names the path of a changed value and of a lost identity", () => {
+  class Game {
+    units = new Map([["ann", new Unit({ name: "a" })]]);
+    pair = [this.units, this.units];
+  }
+  const [side, other] = [create(Game), create(Game)];
+  other.self.units.get("ann").name = "b";
+  other.self.pair[1] = new Map(other.self.units);
+  assert.deepEqual(differences(side.classes, side, other, () => false), ["this.pair[1] is no longer the same object as elsewhere", "this.units.get(ann).name was 'a', and is 'b'"]);
+});
+
+test("a long chain needs no deep stack", () => {
+  const side = create(class {});
+  for (let at = 0; at < 30_000; at++) side.self.head = { at, next: side.self.head };
+  let length = 0;
+  for (let link = move(side).self.head; link; link = link.next) length++;
+  assert.equal(length, 30_000);
+});
+
+function dice(state) {
+  return () => (state = (state * 7 + 1) % 1009);
+}
+
+class Purse {
+  #coins = 0;
+  add = (coins) => (this.total = (this.total ?? 0) + coins);
+  earn() {
+    return ++this.#coins;
+  }
+}
+
+test("closures keep their variables, their sharing and their this", () => {
+  class Game {
+    roll = dice(Math.floor(Math.random() * 1000));
+    events = new EventEmitter();
+    constructor() {
+      let score = 0;
+      const [log, secret] = [[], Math.random()];
+      this.hit = () => log.push(++score);
+      this.read = () => [score, log.length, secret];
+    }
+    join(unit) {
+      this.purses = [new Purse(), new Purse()];
+      this.events.once("rename", (name) => (unit.name = `${name} ${WEAPONS[0].id}`));
+      this.bound = this.nameOf.bind(this, unit);
+      this.literal = { get double() { return unit.name + unit.name; } };
+    }
+    nameOf(unit) {
+      return unit.name;
+    }
+  }
+  const side = create(Game);
+  side.self.join({ name: "a" });
+  const play = (game) => [game.roll(), game.hit(), game.read(), game.purses[1].add(2), game.purses[1].earn(), game.purses[0].total];
+  play(side.self);
+  const { self } = move(move(side));
+  assert.deepEqual(play(self), play(side.self));
+  for (const name of ["b", "c"]) self.events.emit("rename", name);
+  assert.deepEqual([self.bound(), self.literal.double, side.self.bound()], ["b bow", "b bowb bow", "a"]);
+});
+
+test("a save holds no source, and a release without the closure refuses it", () => {
+  const [Old, Next] = [class Game { arm() { this.later = () => "old words"; } }, class Game { arm() { this.later = () => "new words"; } }];
+  const side = create(Old);
+  side.self.arm();
+  assert.equal(save(side).includes("old words"), false);
+  assert.throws(() => move(side, Next), /has changed a callback in Game/);
+});
+
+test("a release keeps its new fields and the new code of its first closures", () => {
+  const release = (Hero, extra) => ({
+    Old: class Game { rules = { lives: 3 }; rate = () => 1; add() { this.hero = new Hero({ name: "a" }); } },
+    Next: class Game { rules = { lives: 3, shields: 2 }; rate = () => 2; round = extra; add() { this.hero = new Hero({}); } },
+  });
+  const { Old } = release(class Hero { constructor({ name }) { this.name = name; } });
+  const { Next } = release(class Hero { items = []; constructor({ name }) { this.name = name; } }, 7);
+  const side = create(Old);
+  side.self.add();
+  side.self.rules.lives = 1;
+  const { rules, rate, round, hero } = move(side, Next).self;
+  assert.deepEqual([rules, rate(), round, { ...hero }], [{ lives: 1, shields: 2 }, 2, 7, { items: [], name: "a" }]);
+  assert.throws(() => move(side, release(class Hero { constructor({ name }) { this.rank = name.length; } }).Next), /new field Hero.rank/);
+});
+
+test("connections and named fields are left to the next process", () => {
+  class Game {
+    socket = new Socket();
+    cache = new WeakMap();
+    unit = new Unit({ name: new WeakSet() });
+  }
+  const side = create(Game, ["cache", "Unit.name"]);
+  const { self } = move(side);
+  assert.ok(self.socket instanceof Socket && self.socket !== side.self.socket && self.cache instanceof WeakMap && self.unit.name instanceof WeakSet);
+});
+
+let pool;
+const poolOf = () => (pool ??= new Unit({ name: new WeakMap() }));
+
+test("a service that is made at its first use stays with the process", () => {
+  assert.equal(move(create(class { deep = { pool: poolOf() }; })).self.deep.pool, pool);
+});
+
+test("an arrow function whose this is not certain is refused", () => {
+  const side = create(class { helper = { arm() { return () => this.count++; } }; });
+  side.self.later = side.self.helper.arm();
+  assert.throws(() => save(side), /this\.later is a function whose `this` is an unknown/);
+});
+
+test("what cannot move is named with its path", () => {
+  const cases = [
+    [new WeakMap(), /is a WeakMap/],
+    [new Promise(() => {}), /is a promise/],
+    [new Proxy({}, {}), /is a Proxy/],
+    [new Set().values(), /cannot be read/],
+    [(function* () {})(), /cannot be read/],
+    [new WebAssembly.Memory({ initial: 0 }), /is a Memory/],
+    [new (class Stranger {})(), /is a Stranger.*'classes'/],
+    [() => 1, /not written in the room's code/],
+    [{ mark: Symbol("own") }, /holds Symbol\(own\)/],
+  ];
+  for (const [value, pattern] of cases) {
+    const side = create(class {});
+    side.self.list = [0, { value }];
+    assert.throws(() => save(side), ({ message }) => message.startsWith("this.list[1].value ") && pattern.test(message), String(pattern));
+  }
+});
