@@ -209,6 +209,13 @@ test("connections and named fields are left to the next process", () => {
   assert.ok(self.socket instanceof Socket && self.socket !== side.self.socket && self.cache instanceof WeakMap && self.unit.name instanceof WeakSet);
 });
 
+test("a class that hands out ids goes on above the restored ones", () => {
+  const release = () => class Game { static nextId = 0; add() { return (this.id = Game.nextId++); } };
+  const side = create(release());
+  side.self.add();
+  assert.equal(move(side, release()).self.add(), 1);
+});
+
 let pool;
 const poolOf = () => (pool ??= new Unit({ name: new WeakMap() }));
 

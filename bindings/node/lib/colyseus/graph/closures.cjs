@@ -35,7 +35,8 @@ const factories = new Map();
 function factoryOf(text) {
   for (const expression of [`(${text}\n)`, `Object.values(Object.values(Object.getOwnPropertyDescriptors({ ${text}\n }))[0]).find(Boolean)`]) {
     try {
-      if (!factories.has(text)) factories.set(text, compileFunction(`with (this) return function () { "use strict"; return ${expression}; };`, [], { filename: "moved-closure" }));
+      const body = `with (this) return function () { "use strict"; return ${expression}; };`;
+      if (!factories.has(text)) factories.set(text, compileFunction(body, [], { filename: "moved-closure" }));
     } catch {
       // A method is no expression, so the second form may still fit.
     }
@@ -69,6 +70,8 @@ class Closures {
   #constant = new WeakMap();
   /** @type {Map<string, string>} */
   #texts = new Map();
+  /** The `this` of arrow functions, where it was seen. @type {WeakMap<Function, object>} */
+  selves = new WeakMap();
 
   /** @param {import("./program.cjs").Program} program */
   constructor(program) {
@@ -165,6 +168,7 @@ class Closures {
     }
     environments.set(environment, captured);
     const made = /** @type {Function} */ (factoryOf(text)).call(environment).call(captured.self);
+    if (typeof made === "function" && captured.self) this.selves.set(made, captured.self);
     if (typeof made === "function" && captured.cells.size === 0) this.#constant.set(made, { site: this.siteOf(text), variables: [], home: captured.home, self: captured.self });
     return made;
   }

@@ -59,6 +59,8 @@ function selvesOf(callback, { site, home, self }, writer) {
     return [...new Set(all.map(textOf))].filter((text) => !isArrow(text));
   });
   if (!home?.Class.prototype || locals.some((text) => text.includes(site.text))) return [];
+  const seen = writer.classes.closures.selves.get(callback);
+  if (seen instanceof home.Class) return [seen];
   if (writer.host.self instanceof home.Class) return [writer.host.self];
   const instances = writer.memo(home, () => writer.values.filter((value) => value instanceof home.Class));
   const holders = writer.memo(`holders of ${home.name} ${site.digest}`, () => {
@@ -151,8 +153,22 @@ function make(saved, _Class, reader, twin) {
   const cells = new Map();
   for (const { name, value, isMutable, scope } of isOfTwin ? own.variables : []) cells.set(name, isMutable ? reader.cell(`${scope?.description} ${name}`, value) : { value });
   for (const [name, , number] of saved.variables) cells.set(name, number === undefined ? {} : reader.cell(number));
+  for (const { name, isMutable, scope } of isOfTwin ? own.variables : []) if (isMutable) reader.moved.set(`${scope?.description} ${name}`, cells.get(name));
   cellsOf.set(saved, cells);
   return closures.make(text, home?.code ?? twin, { cells, home, self });
+}
+
+/** Returns a function that this release has added to `onCreate`, made to share the variables that have moved. @param {any} callback @param {Reader} reader */
+function rebind(callback, reader) {
+  const { closures, program } = reader.classes;
+  if (typeof callback !== "function" || boundOf(callback) || program.names.has(callback)) return callback;
+  const closure = closures.describe(callback);
+  const { site, home, variables } = closure;
+  const moved = variables.map(({ name, scope, cell }) => !cell && reader.moved.get(`${scope?.description} ${name}`));
+  if (!moved.some(Boolean)) return callback;
+  const self = home?.Class.prototype && reader.host.self instanceof home.Class ? reader.host.self : closures.selves.get(callback);
+  if (closures.faultOf(closure) || (site.usesThis && !self)) throw new Error(`a new callback in ${home?.name} uses a variable that has moved. Keep that value in a field`);
+  return closures.make(site.text, home?.code ?? callback, { cells: new Map(variables.map(({ name, value }, at) => [name, moved[at] || { value }])), home, self });
 }
 
 /** @type {import("./kinds.cjs").Kind} */
@@ -169,4 +185,4 @@ const FUNCTION = {
   },
 };
 
-module.exports = { FUNCTION, boundOf };
+module.exports = { FUNCTION, boundOf, rebind };

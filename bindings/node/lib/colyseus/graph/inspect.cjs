@@ -1,5 +1,5 @@
 // Reads what JavaScript hides: the variables of a closure, the parts of a bound function, and private fields.
-// It uses a session of `node:inspector` inside this process, which opens no port and never enables the debugger.
+// It uses a session of `node:inspector` inside this process, which opens no port and never pauses it.
 // A call takes about 0.3 ms, so callers cache the results.
 "use strict";
 
@@ -79,6 +79,22 @@ function scopesOf(callback) {
   return { scopes: scopes.filter(({ description }) => description !== "Global" && description !== "Script"), location: hidden["[[FunctionLocation]]"] };
 }
 
+/** @type {Map<string, string>} */
+const files = new Map();
+
+/** Returns the URL of a script. @param {string} scriptId */
+function fileOf(scriptId) {
+  if (!files.has(scriptId)) {
+    files.set(scriptId, "");
+    // The debugger lists all scripts when it is enabled. No other code runs before it is off again.
+    session?.on("Debugger.scriptParsed", ({ params }) => files.set(params.scriptId, params.url));
+    post("Debugger.enable", {});
+    post("Debugger.disable", {});
+    session?.removeAllListeners("Debugger.scriptParsed");
+  }
+  return String(files.get(scriptId));
+}
+
 /** Returns the target, the `this` and the arguments of a bound function. @param {Function} callback @returns {any[] | undefined} */
 function partsOfBound(callback) {
   const hidden = hiddenOf(callback, ["[[TargetFunction]]", "[[BoundThis]]", "[[BoundArgs]]"]);
@@ -101,4 +117,4 @@ function setPrivate(object, name, value) {
   if (!job.isDone) throw new Error(`the private field ${name} cannot be set`);
 }
 
-module.exports = { canInspect, hiddenOf, partsOfBound, scopesOf, setPrivate };
+module.exports = { canInspect, fileOf, hiddenOf, partsOfBound, scopesOf, setPrivate };

@@ -3,7 +3,6 @@
 // so that the closures of `onCreate` go on with the right objects.
 "use strict";
 
-const { EventEmitter } = require("node:events");
 const { Agent } = require("node:http");
 const { Server } = require("node:net");
 const { Stream } = require("node:stream");
@@ -64,7 +63,7 @@ class Origin {
   }
 
   /**
-   * Returns whether an object is a connection, a client that holds one, a formatter, or the one instance that its class keeps.
+   * Returns whether an object is a connection, a client that holds one, a logger, a formatter, or the one instance that its class keeps.
    *
    * @param {any} value
    * @param {(value: object) => boolean} isData whether to look inside an object
@@ -72,7 +71,9 @@ class Origin {
   looksLikeService(value, isData) {
     if (isConnection(value) || String(value[Symbol.toStringTag]).startsWith("Intl.") || value instanceof TextEncoder || value instanceof TextDecoder) return true;
     if (typeof value.constructor === "function" && dataOf(value.constructor).some(([key, kept]) => kept === value && /inst|singleton|shared/i.test(key))) return true;
-    if (!(value instanceof EventEmitter) || !["close", "end", "quit", "disconnect"].some((method) => method in value) || !("connect" in value)) return false;
+    const has = (/** @type {string} */ method) => method in value;
+    if (["child", "info", "warn", "error"].every(has)) return true;
+    if (!["on", "connect"].every(has) || !["close", "end", "quit", "disconnect"].some(has)) return false;
     let level = [/** @type {any} */ (value)];
     for (let depth = 0; depth < SERVICE_DEPTH; depth++) {
       const fields = level.flatMap(dataOf);

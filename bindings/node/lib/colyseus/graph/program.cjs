@@ -6,11 +6,12 @@
 const { EventEmitter } = require("node:events");
 const { builtinModules } = require("node:module");
 const { types } = require("node:util");
-const { partsOfBound, scopesOf } = require("./inspect.cjs");
+const { fileOf, partsOfBound, scopesOf } = require("./inspect.cjs");
 const { assigns, countsWith, digestOf, isNative, methodsOf, setsOnce, textOf, variablesIn, wordsIn } = require("./source.cjs");
 
 /** The search is breadth first, so these limits cut off the depths of libraries and not the game. */
-const [FUNCTIONS_MAX, VALUES_MAX, DEPTH_MAX] = [2_000, 100_000, 8];
+const [FUNCTIONS_MAX, LIBRARY_FUNCTIONS_MAX, VALUES_MAX, DEPTH_MAX] = [3_000, 300, 100_000, 8];
+const ID_FIELD = /^_*((next|last)\w*(Id|ID|_id)|\w*[iI][dD]_?([cC]ounter|COUNTER|[sS]eq))$/;
 const LATE_MAX = 16;
 const GLOBALS = { Math, JSON, console, process, globalThis, EventEmitter, Object, Array, Map, Set, Date, RegExp, Number, String, Boolean, Error, TypeError, RangeError, SyntaxError, ReferenceError };
 
@@ -21,6 +22,7 @@ const GLOBALS = { Math, JSON, console, process, globalThis, EventEmitter, Object
  * @property {string} name
  * @property {Function} code
  * @property {string} text
+ * @property {boolean} isLibrary
  * @property {Function} Class the class of `this` in it
  * @property {Array<WeakMap<object, any> | WeakSet<object>>} tables the weak collections that it uses, as compiled private fields do
  */
@@ -69,12 +71,15 @@ class Program {
   services = new Set();
   /** Variables of modules that hand out numbers. @type {Set<string>} */
   counters = new Set();
+  /** Fields of classes and shared objects that hand out ids, by name. @type {Map<string, [any, string]>} */
+  idFields = new Map();
   /** @type {Array<() => void>} */
   #queue = [];
   /** @type {Map<string, number>} */
   #repeats = new Map();
   /** Variables of modules that are set at their first use. @type {Array<{ code: Function, variable: string, user: string }>} */
   #late = [];
+  #libraryFunctions = 0;
   #closed;
   #isRoomData;
 
@@ -99,6 +104,11 @@ class Program {
     this.#late = this.#late.filter(({ variable }) => ![...this.homes.values()].some(({ text }) => text.includes(variable) && assigns(text, variable) && !setsOnce(text, variable)));
     /** Differs between releases whose code differs. */
     this.digest = digestOf([...this.homes.values()].map((home) => home.text).join());
+  }
+
+  /** Lets a wrapper take the place of a function. @param {Function} wrapper @param {Function | undefined} original */
+  alias(wrapper, original) {
+    this.#name(wrapper, `wrapped ${this.names.get(original)}`, "");
   }
 
   /** Names the services that the process has made since the index was built. */
@@ -135,6 +145,9 @@ class Program {
     }
     const name = /** @type {string} */ (this.#name(value, wish, user));
     if (!isOpen || depth > DEPTH_MAX) return;
+    for (const [key, field] of Array.isArray(value) || types.isModuleNamespaceObject(value) ? [] : dataOf(value)) {
+      if (Number.isInteger(field) && ID_FIELD.test(key)) this.idFields.set(`${name}.${key}`, [value, key]);
+    }
     this.#queue.push(() => (typeof value === "function" ? this.#searchFunction(value, name) : this.#searchObject(value, name, depth)));
   }
 
@@ -152,10 +165,16 @@ class Program {
     }
   }
 
+  /** @param {Function} code */
+  #fileOf(code) {
+    const { location } = firstScopesOf(code);
+    return location ? fileOf(location.scriptId) : "";
+  }
+
   /** @param {Function} code @param {string} name */
   #searchFunction(code, name) {
     const text = textOf(code);
-    if (isNative(text)) return;
+    if (isNative(text) || this.homes.size >= FUNCTIONS_MAX || this.#fileOf(code).startsWith("node:")) return;
     this.#searchText(code, name, code);
     this.#add(Object.getPrototypeOf(code), `parent of ${name}`, name, 1);
     for (const [key, method] of methodsOf(code.prototype)) {
@@ -169,19 +188,22 @@ class Program {
   /** @param {Function} code @param {string} name @param {Function} Class */
   #searchText(code, name, Class) {
     if (this.homes.size >= FUNCTIONS_MAX) return;
+    const isLibrary = this.#fileOf(code).includes("node_modules");
+    if (isLibrary && ++this.#libraryFunctions > LIBRARY_FUNCTIONS_MAX) return;
     const text = textOf(code);
     /** @type {Home} */
-    const home = { name, code, text, Class, tables: [] };
+    const home = { name, code, text, isLibrary, Class, tables: [] };
     this.homes.set(code, home);
     const { scopes } = firstScopesOf(code);
     const words = wordsIn(text);
     for (const variable of variablesIn(text)) {
       const scope = scopes.find(({ object }) => Object.hasOwn(object, variable));
       const value = scope?.object[variable];
-      if (scope && (value ?? null) === null && this.#late.length < LATE_MAX && (setsOnce(text, variable) || !assigns(text, variable))) this.#late.push({ code, variable, user: name });
-      if (typeof value === "number" && countsWith(text, variable)) this.counters.add(variable);
+      if (!isLibrary && scope && (value ?? null) === null && this.#late.length < LATE_MAX && (setsOnce(text, variable) || !assigns(text, variable))) this.#late.push({ code, variable, user: name });
+      if (!isLibrary && typeof value === "number" && countsWith(text, variable)) this.counters.add(variable);
       if (types.isWeakMap(value) || types.isWeakSet(value)) home.tables.push(value);
-      this.#addUsed(value, variable, name, words, 0);
+      // The loader of modules leads to everything.
+      if (variable !== "require" && variable !== "module") this.#addUsed(value, variable, name, words, 0);
     }
   }
 

@@ -1,5 +1,5 @@
 // Makes the graph of objects that `writer.cjs` has written, in a room whose `onCreate` has just run.
-// Invariant: it throws if anything is missing in this process, and it changes no object that belongs to the process or to another room.
+// Invariant: it throws if anything is missing in this process, and of the process' own objects it changes only counters of ids.
 "use strict";
 
 const { identityOf, leftOutOf } = require("./writer.cjs");
@@ -10,6 +10,8 @@ const { identityOf, leftOutOf } = require("./writer.cjs");
 const LOCKS = { freeze: Object.freeze, seal: Object.seal, preventExtensions: Object.preventExtensions };
 
 class Reader {
+  /** The cells that have replaced variables of `onCreate`, by scope and name. @type {Map<string, import("./closures.cjs").Cell>} */
+  moved = new Map();
   /** @type {any[]} */
   #made;
   /** @type {Map<unknown, import("./closures.cjs").Cell>} */
@@ -47,6 +49,11 @@ class Reader {
   /** Returns the roots. A second call puts the same objects back as they were saved. @returns {Map<string, any>} */
   read() {
     this.#reached.clear();
+    // New objects must not get the ids of restored ones.
+    for (const [name, count] of this.#graph.ids) {
+      const [holder, key = ""] = this.classes.program.idFields.get(name) ?? [];
+      if (holder?.[key] < count) Reflect.set(holder, key, count);
+    }
     const roots = new Map(this.#graph.roots.map(([name, value]) => [name, this.get(value)]));
     for (const at of this.#reached) this.#fill(this.#made[at], this.#graph.rows[at]);
     return roots;

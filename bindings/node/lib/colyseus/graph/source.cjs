@@ -10,6 +10,9 @@ const WORDS = new RegExp(NAME, "gu");
 const ARROW = new RegExp(`^(async\\s*)?(\\(|${NAME}\\s*=>)`, "u");
 const FIELDS = new RegExp(`(?:this\\.|[;{}\\n]\\s*)(#?${NAME})\\s*=(?![=>])\\s*(?=([^;\\n]*))|\\(this,\\s*"(${NAME})",\\s*(?=([^;\\n]*)\\))`, "gu");
 
+/** The methods behind the wrappers that this package has put on prototypes. @type {WeakMap<Function, Function>} */
+const wrapped = new WeakMap();
+
 /** @param {Function} callback @returns {string} */
 const textOf = (callback) => Function.prototype.toString.call(callback);
 
@@ -54,7 +57,7 @@ const setsOnce = (text, name) => new RegExp(`!${wordPattern(name)}|${wordPattern
 function methodsOf(holder) {
   return Object.entries(Object.getOwnPropertyDescriptors(holder ?? {})).flatMap(([name, { value, get, set }]) => {
     /** @type {Array<[string, any]>} */
-    const all = [[name, value], [`get ${name}`, get], [`set ${name}`, set]];
+    const all = [[name, wrapped.get(value) ?? value], [`get ${name}`, get], [`set ${name}`, set]];
     return name === "constructor" ? [] : all.filter(([, method]) => typeof method === "function");
   });
 }
@@ -90,4 +93,4 @@ function excerpt(callback) {
   return `\`${text.length > 60 ? `${text.slice(0, 60)}…` : text}\``;
 }
 
-module.exports = { assigns, countsWith, digestOf, excerpt, fieldsGiven, findByDigest, initializersOf, isArrow, isNative, methodsOf, privateNamesOf, setsOnce, textOf, variablesIn, wordsIn };
+module.exports = { assigns, countsWith, digestOf, excerpt, fieldsGiven, findByDigest, initializersOf, isArrow, isNative, methodsOf, privateNamesOf, setsOnce, textOf, variablesIn, wordsIn, wrapped };

@@ -30,7 +30,7 @@ const LEAVE_OUT = "If onCreate makes it anew, name its field in 'leaveOut'; else
 /** @typedef {{ kind: string, where?: any[], declared: string[] }} SavedClass */
 /** @typedef {{ special?: any[][], hidden?: any[][], lock?: "freeze" | "seal" | "preventExtensions", isRecord?: boolean }} Extras */
 /** @typedef {[layout: number, label: number, data: any, extras: Extras | undefined, ...fields: any[]]} Row */
-/** @typedef {{ release: string, classes: SavedClass[], layouts: Array<[number, string[]]>, rows: Row[], roots: Array<[string, any]> }} Graph */
+/** @typedef {{ release: string, ids: Array<[string, number]>, classes: SavedClass[], layouts: Array<[number, string[]]>, rows: Row[], roots: Array<[string, any]> }} Graph */
 /** @typedef {import("./classes.cjs").Info} Info */
 
 /** @param {Host} host @param {any} object @param {Info} info @returns {(key: string | symbol) => boolean} */
@@ -69,7 +69,8 @@ class Writer {
     this.classes = classes;
     this.origin = origin;
     this.host = host;
-    this.#graph = { release: classes.program.digest, classes: [], layouts: [], rows: [], roots: [] };
+    const ids = Array.from(classes.program.idFields, ([name, [holder, key]]) => /** @type {[string, number]} */ ([name, holder[key]]));
+    this.#graph = { release: classes.program.digest, ids, classes: [], layouts: [], rows: [], roots: [] };
     for (const [name, value] of host.anchors) if (hasIdentity(value)) this.#references.set(value, ["anchor", name]);
   }
 
@@ -126,7 +127,7 @@ class Writer {
     const [info, parent] = [classes.infoOf(value), this.values[this.#at]];
     origin.add(value, labelOf(origin.labels.get(parent) ?? 0, key), info);
     if (info.kind !== OBJECT) return;
-    if (info.Class === Object) {
+    if (info.Class === Object && !info.isOpaque) {
       if (typeof key === "string") origin.records.set(value, Object.keys(value));
     } else if (host.isService?.(value) || origin.looksLikeService(value, (inner) => !classes.infoOf(inner).kind.isFinal)) {
       origin.services.add(value);
