@@ -4,6 +4,6 @@
 
 require("./lib/bundle.cjs");
 const [core, schema, about] = ["@colyseus/core", "@colyseus/schema", "@colyseus/core/package.json"].map((name) => require(name));
-const { attach, movable, save } = require("./lib/colyseus/index.cjs").make(core, schema, about.version);
+const { attach, movable, save, after, every, testMove } = require("./lib/colyseus/index.cjs").make(core, schema, about.version);
 
-module.exports = { attach, movable, save };
+module.exports = { attach, movable, save, after, every, testMove };

@@ -169,12 +169,15 @@ await play("a former owner that wakes does not refuse the token of its successor
   owner.signal("SIGSTOP");
   fleet.markDown(owner);
   await until(() => player.isBack && player.pauses.length > 0);
+  // A move keeps the token, and a broken connection changes it.
+  fleet.reroute(fleet.sides.filter((side) => side !== owner));
+  await until(() => player.isBack && player.pauses.length > 1);
   await player.hears();
   fleet.reroute([owner]);
   // The request waits in the kernel, so it is the first thing that the former owner sees.
   await until(() => owner.sockets.size > 0);
   owner.signal("SIGCONT");
-  await until(() => player.isBack && player.pauses.length > 1);
+  await until(() => player.isBack && player.pauses.length > 2);
   assert.notEqual((await player.agrees()).pid, owner.pid);
 });
 
@@ -259,9 +262,12 @@ await step("mistakes and unknown versions are refused at the start", async () =>
   assert.throws(() => movable(Game, { saveEveryMs: 1 }), /at least 20/);
   assert.throws(() => movable(Game, { state: {} }), /extends Schema/);
   assert.throws(() => movable(movable(Game)), /not movable already/);
+  assert.throws(() => movable(Game, { leaveOut: "db" }), /array of names/);
+  assert.throws(() => movable(Game, { holdSeats: 0 }), /true or false/);
+  assert.throws(() => attach({}, { drainSeconds: "9" }), /at least 1/);
   assert.throws(() => attach({}), /needs a Server/);
   const require = createRequire(import.meta.url);
-  assert.deepEqual(Object.keys(require("quorate/colyseus")), ["attach", "movable", "save"]);
+  assert.deepEqual(Object.keys(require("quorate/colyseus")), ["attach", "movable", "save", "after", "every", "testMove"]);
   const [core, schema] = [require("@colyseus/core"), require("@colyseus/schema")];
   const { make } = require("./node_modules/quorate/lib/colyseus/index.cjs");
   assert.throws(() => make(core, schema, "0.19.0").movable(Game), /0\.19\.0: it knows 0\.17 and 0\.18/);

@@ -1,67 +1,59 @@
-// This game process among the others: what each can take, who takes a room without an owner, and how this one leaves.
-// Owns: the table of processes, taking rooms over, and the order of a shutdown. Does not own: one room (`match`), nor connections
-// (`router`). Invariant: a process claims only rooms of a kind that it has, so another schema never touches a match.
+// This game process among the others: the table of processes, its start, and the order of its shutdown. It holds the parts that
+// all of its rooms share. Invariant: a process that leaves takes no room, and ends only when its own have moved or ended.
 "use strict";
 
-const { createHash, randomUUID } = require("node:crypto");
-const { setTimeout: sleep } = require("node:timers/promises");
+const { randomUUID } = require("node:crypto");
 const { QuorateError } = require("../error.cjs");
+const { LOCAL } = require("../local/claims.cjs");
 const { Node } = require("../node.cjs");
-const { FAILURES_MAX, KIND_LENGTH, PREFIX, kindOf, pack, unpack, warn } = require("./match.cjs");
+const { outside, watchPresence, watchProcess } = require("./ambient.cjs");
+const { acceptArrivals } = require("./dialogue.cjs");
+const { Listings } = require("./listings.cjs");
+const { matches } = require("./movable-class.cjs");
+const { keepMoving } = require("./rehearsal.cjs");
+const { RoomTypes } = require("./room-types.cjs");
 const { Router } = require("./router.cjs");
+const { PREFIX } = require("./saves.cjs");
+const { Singletons } = require("./singletons.cjs");
+const { Vacancies } = require("./vacancies.cjs");
+const { sleep, within } = require("./wait.cjs");
+const { warn } = require("./warn.cjs");
 
 /** The hash with a row for each process, which goes with that process. */
 const PROCESSES = "colyseus:processes";
-/** Part of each kind. It changes with what a save holds. */
-const FORMAT = 1;
-/** How long each process in line leaves a room to those before it. */
-const TURN_MS = 250;
+/** The hash that tells the page why rooms cannot move. */
+const OBSTACLES = "colyseus:unmovable";
+const OBSTACLE_LENGTH_MAX = 400;
 /** How long a copy of the table is used, and how long a change of this process' load waits for more. */
 const FRESH_MS = 100;
 const RETRY_MS = 500;
+/** A node that has just become the leader reports a halt until its first answers come. */
+const HALT_MIN_MS = 500;
 const RELEASE_TRIES = 5;
 /** A process that leaves disconnects a player so often, and faster if all of them would take longer than `PACED_MAX_MS`. */
 const PACE_MS = 20;
 const PACED_MAX_MS = 3_000;
 
-/** Holds the plan of a movable class. */
-const PLAN = Symbol("quorate.plan");
-
 /** @typedef {import("./match.cjs").Match} Match */
 /** @typedef {import("../../index.js").Claim} Claim */
-/** @typedef {{ node: string, kinds: string[], rooms: number, isLeaving: boolean }} Row */
-/** @typedef {{ roomId: string, claim: Claim, saved: any, failures: number }} Arrival */
+/** @typedef {import("./line.cjs").Row} Row */
 
-/** @param {string} text */
-const digest = (text) => createHash("sha256").update(text).digest();
-
-/**
- * The processes that can take a room, in the order in which they try. Each process works out the same order by itself. The fewer
- * rooms one has, the more often it comes first.
- *
- * @param {Map<string, Row>} table
- * @param {string} kind
- * @param {string} roomId
- */
-function line(table, kind, roomId) {
-  const able = [...table].filter(([, row]) => !row.isLeaving && row.kinds.includes(kind));
-  const most = Math.max(...able.map(([, row]) => row.rooms));
-  const draws = able.map(([id, row]) => {
-    const chance = (digest(`${id} ${roomId}`).readUInt32BE() + 1) / 2 ** 32;
-    return { id, draw: -Math.log(chance) / (most - row.rooms + 2) };
-  });
-  return draws.sort((a, b) => a.draw - b.draw).map(({ id }) => id);
-}
+/** @param {string} why */
+const refuse = (why) => new QuorateError("CONFIG", `attach() needs a server ${why}`);
 
 class Fleet {
   /** The rooms of this process that can move. @type {Map<string, Match>} */
   matches = new Map();
-  /** @type {Map<string, Arrival>} */
-  #arrivals = new Map();
+  /** @type {Map<string, import("./arrival.cjs").Arrival>} */
+  arrivals = new Map();
   /** The option that marks a room as restored. Clients choose options too, so they must not know it. */
-  #mark = randomUUID();
-  /** Names that are looked after, and whether each became vacant again meanwhile. @type {Map<string, boolean>} */
-  #vacant = new Map();
+  mark = randomUUID();
+  /** When the rooms that have not moved end, by `performance.now()`. */
+  deadline = Infinity;
+  /** The id of this process' node. */
+  id = Promise.resolve(LOCAL);
+  /** Each ends a listener. @type {Array<() => void>} */
+  #stops = [];
   /** @type {Set<Promise<unknown>>} */
   #underWay = new Set();
   /** @type {{ at: number, table: Promise<Map<string, Row>> } | undefined} */
@@ -71,6 +63,7 @@ class Fleet {
   #isAnnouncing = false;
   #isServing = false;
   isLeaving = false;
+  hasEnded = false;
   /** Whether the process leaves because of an uncaught error. */
   hasCrashed = false;
   isCutOff = false;
@@ -78,93 +71,114 @@ class Fleet {
   /**
    * @param {import("./internals.cjs").Internals} internals
    * @param {any} server
-   * @param {boolean} playsWhenCutOff
+   * @param {{ playsWhenCutOff: boolean, drainMs: number, moveEveryMs: number }} settings
+   * @param {unknown[]} exported the functions of `quorate/colyseus`
    */
-  constructor(internals, server, playsWhenCutOff) {
-    const { presence, driver, devMode, http } = internals.partsOf(server);
-    const refuse = (/** @type {string} */ why) => new QuorateError("CONFIG", `attach() needs a server ${why}`);
+  constructor(internals, server, settings, exported) {
+    const { presence, driver, devMode, isStandaloneMatchMaker } = server.options;
     if (!presence?.handle?.shared || !driver?.handle?.shared) throw refuse("with a ClusterPresence and a ClusterDriver");
-    if (!http?.listenerCount("upgrade")) throw refuse("whose 'transport' is a WebSocketTransport");
-    if (http.listening) throw refuse("that does not listen yet");
+    if (server.transport && !internals.httpOf(server.transport)) throw refuse("whose 'transport' is a WebSocketTransport");
+    if (internals.httpOf(server.transport)?.listening) throw refuse("that does not listen yet");
     if (devMode) throw refuse("without devMode, which restores rooms in its own way");
     this.internals = internals;
     this.matchMaker = internals.core.matchMaker;
-    this.playsWhenCutOff = playsWhenCutOff;
+    this.server = server;
+    this.settings = settings;
+    this.exported = exported;
+    this.presence = presence;
     this.driver = driver;
+    this.takesRooms = !isStandaloneMatchMaker;
+    /** Without an addon, the node is of this process alone. */
+    this.hasCluster = "connect" in presence.handle.shared.native;
     /** @type {import("../../index.js").Node} */
     this.node = /** @type {any} */ (new Node(presence));
-    this.id = this.node.status().then((status) => status.node.id);
-    this.id.catch(() => {});
-    this.router = new Router(this, http);
-    this.#guardListings();
-    this.#guardShutdown(server, http);
-    this.node.on("halted", () => this.#cutOff());
-    this.node.on("resumed", () => (this.isCutOff = false));
-    http.once("listening", () => this.#serve().catch((error) => this.isLeaving || warn(`this process takes no rooms over: ${error.message}`)));
+    watchProcess();
+    watchPresence(presence);
+    /** @type {RoomTypes} */
+    this.types = new RoomTypes(this);
+    /** @type {Router} */
+    this.router = new Router(this);
+    /** @type {Listings} */
+    this.listings = new Listings(this, driver, presence);
+    /** @type {Vacancies} */
+    this.vacancies = new Vacancies(this);
+    /** @type {Singletons} */
+    this.singletons = new Singletons(this);
+    this.#guardShutdown();
+    this.#watchContact();
+    if (server.transport) this.#useTransport(server.transport);
+    else internals.transportOf(server).then((transport) => this.#useTransport(transport), () => {});
+  }
+
+  /** @param {unknown} transport */
+  #useTransport(transport) {
+    const http = this.internals.httpOf(transport);
+    if (!http) throw refuse("whose 'transport' is a WebSocketTransport");
+    this.router.takeOver(http);
+    http.on("listening", () => this.#serve().catch((error) => this.isLeaving || warn(`this process takes no rooms over: ${error.message}`)));
   }
 
   async #serve() {
-    await this.router.listen();
+    // A game's tests start the same server again for each suite.
+    if (this.hasEnded) [this.isLeaving, this.hasEnded, this.deadline, this.#paceMs, /** @type {any} */ (this.node).handle.isMarked] = [false, false, Infinity, 0, false];
+    if (this.hasCluster) this.id = this.node.status().then((status) => status.node.id);
+    for (const { name } of this.takesRooms ? this.types.all() : []) this.types.classesOf(name);
+    if (this.hasCluster) this.#stops.push(...(await this.router.listen()), await acceptArrivals(this));
+    this.#stops.push(await this.listings.listen());
     this.#isServing = true;
     await this.#announce();
-    await this.node.vacant(PREFIX, (name) => this.#lookAfter(name));
+    this.#stops.push(await this.node.vacant(PREFIX, (name) => this.vacancies.lookAfter(name)));
+    if (this.settings.moveEveryMs > 0) keepMoving(this, this.settings.moveEveryMs);
   }
 
   /** A process without the cluster may have lost its rooms. Its players look for them elsewhere. */
-  #cutOff() {
-    if (this.playsWhenCutOff) return;
-    this.isCutOff = true;
-    this.router.dropMovable();
-  }
-
-  /** Colyseus removes a listing by its id alone, which may by now be that of a successor. */
-  #guardListings() {
-    const { driver } = this;
-    const [remove, insert, persist] = [driver.remove, driver.insert, driver.persist].map((method) => method.bind(driver));
-    driver.remove = (/** @type {string} */ roomId) => (this.matches.has(roomId) ? this.unlist(roomId) : remove(roomId));
-    const replacing = (/** @type {Function} */ write) => async (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
-      if (this.#arrivals.has(row.roomId) && (isNew || write === insert)) await this.#unlistFormer(row.roomId);
-      return write(row, isNew);
+  #watchContact() {
+    /** @type {NodeJS.Timeout | undefined} */
+    let timer;
+    const cutOff = () => {
+      this.isCutOff = true;
+      this.router.dropMovable();
     };
-    driver.insert = replacing(insert);
-    driver.persist = replacing(persist);
+    this.node.on("halted", () => (timer = this.settings.playsWhenCutOff ? undefined : setTimeout(cutOff, HALT_MIN_MS).unref()));
+    this.node.on("resumed", () => {
+      clearTimeout(timer);
+      this.isCutOff = false;
+    });
   }
 
-  /** Removes the listing that a former owner of an arriving room has left, or has restored after a stall. @param {string} roomId */
-  async #unlistFormer(roomId) {
-    const { driver } = this;
-    // No removal may be made again after an outage: by then the row is the new one.
-    driver.handle.books.forget(`room ${roomId}`);
-    const row = await driver.findOne({ roomId });
-    // If this process has stalled since its claim, the row is that of a later owner.
-    if (row && (await this.matches.get(roomId)?.isOwner())) await driver.handle.drive("removeOf", roomId, row.processId);
+  #guardShutdown() {
+    const shutDown = this.server.gracefullyShutdown.bind(this.server);
+    this.server.gracefullyShutdown = (exit = true, /** @type {unknown} */ error) => outside(() => this.#leave(() => shutDown(false, error), exit, error));
   }
 
-  /** Removes the listing of a room if it is that of this process. @param {string} roomId @returns {Promise<boolean>} */
-  unlist(roomId) {
-    const { handle } = this.driver;
-    return handle.books.keep(`room ${roomId}`, handle.drive("removeOf", roomId, this.matchMaker.processId), false, () => this.unlist(roomId));
+  /** @param {() => Promise<void>} shutDown that of Colyseus @param {boolean} exit @param {unknown} error */
+  async #leave(shutDown, exit, error) {
+    this.hasCrashed ||= error !== undefined;
+    if (this.isLeaving) return;
+    this.isLeaving = true;
+    this.deadline = performance.now() + this.settings.drainMs;
+    this.#paceMs = Math.min(PACE_MS, PACED_MAX_MS / this.router.movableCount);
+    this.#announce();
+    // The balancer then sends new connections to a process that can forward them. Those that are open go on.
+    const { http } = this.router;
+    if (!this.matchMaker.publicAddress && (await within(this.others().catch(() => undefined), RETRY_MS))?.size !== 0 && http?.listening) http.close();
+    await Promise.allSettled(this.#underWay);
+    const ended = shutDown();
+    // Rooms that drain may keep the process until it is killed.
+    const isDone = await within(ended.then(() => true), this.deadline - performance.now() - PACED_MAX_MS);
+    await Promise.all([ended, isDone || this.router.drain()]);
+    while (this.#underWay.size > 0) await Promise.allSettled(this.#underWay);
+    await this.router.drain();
+    await Promise.allSettled(this.#stops.splice(0).map((stop) => exit || stop()));
+    // A process that ends must leave, whoever else uses its node.
+    await (exit ? this.driver.handle.shared.leave() : this.node.leave());
+    this.hasEnded = true;
+    if (exit) process.exit(error ? 1 : 0);
   }
 
-  /** @param {any} server @param {import("node:http").Server} http */
-  #guardShutdown(server, http) {
-    const shutDown = server.gracefullyShutdown.bind(server);
-    server.gracefullyShutdown = async (exit = true, /** @type {unknown} */ error) => {
-      this.hasCrashed ||= error !== undefined;
-      if (this.isLeaving) return;
-      this.isLeaving = true;
-      this.#paceMs = Math.min(PACE_MS, PACED_MAX_MS / this.router.movableCount);
-      // The balancer sends new connections elsewhere. Those that are open go on.
-      if (http.listening) http.close();
-      this.#announce();
-      await Promise.allSettled(this.#underWay);
-      await shutDown(false, error);
-      while (this.#underWay.size > 0) await Promise.allSettled(this.#underWay);
-      await this.router.drain();
-      // A process that ends must leave, whoever else uses its node.
-      await (exit ? this.driver.handle.shared.leave() : this.node.leave());
-      if (exit) process.exit(error ? 1 : 0);
-    };
+  /** Starts the time to drain again if the server's own `onBeforeShutdown` has used it up. */
+  allowTimeToMove() {
+    if (this.deadline - performance.now() < RETRY_MS) this.deadline = performance.now() + this.settings.drainMs;
   }
 
   /** Waits for a turn to disconnect players. All at once would queue at the other processes, and each would pause for longer. @param {number} players */
@@ -181,21 +195,11 @@ class Fleet {
     return promise.finally(() => this.#underWay.delete(promise));
   }
 
-  /** What a process must have to take a room. @param {string} name @param {import("./match.cjs").Plan} plan */
-  kind(name, plan) {
-    const parts = [FORMAT, this.internals.line, name, plan.version, plan.shape.fingerprint];
-    return digest(JSON.stringify(parts)).toString("hex").slice(0, KIND_LENGTH);
-  }
-
-  #kinds() {
-    return this.internals.definitions().flatMap(([name, Class]) => (Class[PLAN] ? [this.kind(name, Class[PLAN])] : []));
-  }
-
   async #announce() {
     if (!this.#isServing) return;
     try {
       /** @type {Row} */
-      const row = { node: await this.id, kinds: this.#kinds(), rooms: this.matches.size, isLeaving: this.isLeaving };
+      const row = { node: await this.id, kinds: this.takesRooms ? this.types.marks() : [], rooms: this.matches.size, isLeaving: this.isLeaving, isStandalone: !this.takesRooms };
       await this.node.bound.hset(PROCESSES, this.matchMaker.processId, JSON.stringify(row));
     } catch (error) {
       if (/** @type {QuorateError} */ (error).code !== "STOPPED") this.announceSoon(RETRY_MS);
@@ -220,11 +224,9 @@ class Fleet {
     return this.#copy.table;
   }
 
-  /** Whether a room may be released: a process can take it, or none stays and the next one to start will. @param {string} kind */
-  async canHandOver(kind) {
-    const table = await this.table().catch(() => new Map());
-    const staying = [...table].filter(([id, row]) => id !== this.matchMaker.processId && !row.isLeaving);
-    return this.hasCrashed || staying.length === 0 || staying.some(([, row]) => row.kinds.includes(kind));
+  /** Returns the other processes that stay and host rooms. @returns {Promise<Map<string, Row>>} */
+  async others() {
+    return new Map([...(await this.table())].filter(([id, row]) => id !== this.matchMaker.processId && !row.isLeaving && !row.isStandalone));
   }
 
   /** @param {Claim} claim @param {Buffer | undefined} last */
@@ -251,80 +253,24 @@ class Fleet {
     this.announceSoon();
   }
 
-  /** Takes the mark off the options of a room that is restored, and gives what it is restored from. @param {any} options */
-  arrival(options) {
-    const roomId = options?.[this.#mark];
-    if (roomId !== undefined) delete options[this.#mark];
-    return this.#arrivals.get(roomId);
+  /** Takes the mark off the options of a room that is restored, and returns its arrival. @param {any} options */
+  arrivalFor(options) {
+    const roomId = options?.[this.mark];
+    if (roomId !== undefined) delete options[this.mark];
+    return this.arrivals.get(roomId);
   }
 
-  /** @param {string} roomId */
-  isArriving(roomId) {
-    return this.#arrivals.has(roomId);
+  /** Returns whether the game hears an event of a movable type of room. @param {string} event @param {any} room */
+  passes(event, room) {
+    if (!this.singletons.isSurplus(room?.roomId)) return event !== "leave" || matches.get(room)?.stage !== "moved";
+    if (event === "create") this.singletons.dismiss(room);
+    return false;
   }
 
-  /** Sees to it that a vacant room gets an owner. @param {string} name */
-  async #lookAfter(name) {
-    if (this.#vacant.has(name)) return void this.#vacant.set(name, true);
-    do {
-      this.#vacant.set(name, false);
-      try {
-        await this.#takeInTurn(name);
-      } catch (error) {
-        if (/** @type {QuorateError} */ (error).code === "STOPPED") break;
-        this.#vacant.set(name, true);
-        await sleep(RETRY_MS, undefined, { ref: false });
-      }
-    } while (this.#vacant.get(name) && !this.isLeaving);
-    this.#vacant.delete(name);
-  }
-
-  /** @param {string} name */
-  async #takeInTurn(name) {
-    const roomId = name.slice(PREFIX.length);
-    const [saved, table] = await Promise.all([this.node.saved(name), this.table()]);
-    if (!saved || !this.#kinds().includes(kindOf(saved))) return;
-    const order = line(table, kindOf(saved), roomId);
-    const place = order.includes(this.matchMaker.processId) ? order.indexOf(this.matchMaker.processId) : order.length;
-    if (place > 0) {
-      await sleep(place * TURN_MS, undefined, { ref: false });
-      // A name that became vacant again has a new line.
-      if (this.#vacant.get(name) || (await this.node.owner(name))) return;
-    }
-    // This process may be the former owner, and not know yet.
-    while (this.matches.has(roomId)) {
-      if (await this.node.owner(name)) return;
-      await sleep(FRESH_MS, undefined, { ref: false });
-    }
-    if (!this.isLeaving) await this.track(this.#take(name, roomId));
-  }
-
-  /** @param {string} name @param {string} roomId */
-  async #take(name, roomId) {
-    const claim = await this.node.claim(name);
-    if (!claim) return;
-    if (claim.givenUp) warn(`the room ${roomId} is given up: each process that took it ended soon after`);
-    if (!claim.saved || !this.#kinds().includes(kindOf(claim.saved))) return this.release(claim, undefined);
-    let [saved, failures] = [/** @type {any} */ (undefined), FAILURES_MAX];
-    try {
-      saved = unpack(claim.saved);
-      failures = saved.isPlanned ? 0 : saved.failures + 1;
-      if (failures > FAILURES_MAX) throw new Error(`${FAILURES_MAX} processes in a row failed with it`);
-      this.#arrivals.set(roomId, { roomId, claim, saved, failures });
-      await this.internals.createHere(saved.name, { ...saved.options, [this.#mark]: roomId });
-      if (!this.matches.get(roomId)?.isOpen) throw new Error("another process has listed it");
-      this.internals.countPlayers(saved.seats.players.length);
-    } catch (error) {
-      const isGivenUp = !saved || failures > FAILURES_MAX;
-      warn(`the room ${roomId} is ${isGivenUp ? "given up" : "not restored here"}: ${/** @type {Error} */ (error).message}`);
-      if (isGivenUp) return await claim.finish().catch(() => this.release(claim, undefined));
-      // What failed may work again soon.
-      if (!this.isLeaving) await sleep(failures * RETRY_MS);
-      await this.release(claim, pack(kindOf(claim.saved), { ...saved, isPlanned: false, failures }));
-    } finally {
-      this.#arrivals.delete(roomId);
-    }
+  /** Tells the page why a room cannot move, or that it can. @param {string} roomId @param {string | undefined} obstacle */
+  showObstacle(roomId, obstacle) {
+    (obstacle ? this.node.bound.hset(OBSTACLES, roomId, obstacle.slice(0, OBSTACLE_LENGTH_MAX)) : this.node.hdel(OBSTACLES, roomId)).catch(() => {});
   }
 }
 
-module.exports = { Fleet, PLAN, line };
+module.exports = { Fleet };

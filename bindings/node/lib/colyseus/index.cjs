@@ -1,15 +1,19 @@
-// What `quorate/colyseus` gives, for the Colyseus that the game has loaded: its ESM and its CommonJS have separate matchmakers.
-// Owns: the options and their checks, and the class that passes a room's hooks through its match. Does not own: what they do there.
-// Invariant: a mistake in the set-up throws at the start, not at the first move.
+// The functions of `quorate/colyseus` and the checks of their options, for the Colyseus that the game has loaded: its ESM and its
+// CommonJS have separate matchmakers. Invariant: a mistake in the set-up throws at the start, not at the first move.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
-const { Fleet, PLAN } = require("./fleet.cjs");
+const { outside } = require("./ambient.cjs");
+const { leftOutOfBuiltIn } = require("./built-in.cjs");
+const { Fleet } = require("./fleet.cjs");
 const { Internals } = require("./internals.cjs");
-const { Match, warn } = require("./match.cjs");
+const { matches, movableClass } = require("./movable-class.cjs");
+const rehearsal = require("./rehearsal.cjs");
+const { PLAN } = require("./room-types.cjs");
 const { Shape } = require("./state.cjs");
 
 const SAVE_EVERY_MIN_MS = 20;
+const MOVE_EVERY_MIN_MS = 500;
 const SECONDS_MAX = 86_400;
 
 /** @param {string} text */
@@ -21,33 +25,41 @@ function refuseUnknown(call, rest) {
   if (name !== undefined) throw wrong(`${call}() has no option '${name}'`);
 }
 
-/** The match of each movable room. @type {WeakMap<object, Match>} */
-const matches = new WeakMap();
-
-/**
- * Puts the match between Colyseus and the hooks of one room. They are set on the room itself, so that they also come before those
- * of subclasses and class fields.
- *
- * @param {any} room
- * @param {Match} match
- * @param {any} Room
- */
-function intercept(room, match, Room) {
-  const { onJoin, onReconnect, onDrop, onLeave, onDispose, onBeforeShutdown, allowReconnection, lock } = room;
-  const ownShutdown = onBeforeShutdown === Room.prototype.onBeforeShutdown ? undefined : () => onBeforeShutdown.call(room);
-  /** @type {Record<string, (...words: any[]) => unknown>} */
-  const hooks = {
-    onJoin: (client, ...rest) => match.join(client, () => onJoin?.call(room, client, ...rest)),
-    onReconnect: (client) => match.reconnect(client, () => onReconnect?.call(room, client)),
-    onDrop: (client, code) => match.drop(client, code, onDrop && (() => onDrop.call(room, client, code)), () => onLeave?.call(room, client, code)),
-    onLeave: (client, code) => match.leave(client, () => onLeave?.call(room, client, code)),
-    onDispose: () => match.dispose(() => onDispose?.call(room)),
-    onBeforeShutdown: () => match.handOver(ownShutdown).catch((error) => warn(`the room ${room.roomId} did not move: ${error.message}`)),
-    allowReconnection: (client, seconds) => match.seats.keep(client, seconds, allowReconnection.call(room, client, seconds)),
-    lock: async (...words) => (words.length === 0 && match.isLockOfShutdown() ? undefined : lock.apply(room, words)),
-  };
-  Object.assign(room, hooks);
+/** @param {string} name @param {number} value @param {number} min */
+function checkPeriod(name, value, min) {
+  if (value !== 0 && !(Number.isFinite(value) && value >= min)) throw wrong(`${name} is 0 or at least ${min}, not ${value}`);
 }
+
+/** @param {string} name @param {unknown} list @param {string} type @param {string} what */
+function checkList(name, list, type, what) {
+  if (!Array.isArray(list) || list.some((one) => typeof one !== type || one === null)) throw wrong(`'${name}' is an array of ${what}`);
+}
+
+/** @param {string} call @param {object} room */
+function matchOf(call, room) {
+  const match = matches.get(room);
+  if (!match) throw wrong(`${call}() needs a room of a movable class`);
+  return match;
+}
+
+/** @param {object} room */
+const save = async (room) => matchOf("save", room).saver.saveOrFail();
+
+/** @param {object} room @param {{ clients?: object[] }} options */
+async function testMove(room, { clients = [], ...rest } = {}) {
+  refuseUnknown("testMove", rest);
+  checkList("clients", clients, "object", "the rooms that the SDK has returned");
+  return outside(() => rehearsal.testMove(matchOf("testMove", room), clients));
+}
+
+/** @param {string} call @param {"setTimeout" | "setInterval"} name */
+const timerByName = (call, name) => (/** @type {any} */ room, /** @type {number} */ ms, /** @type {string} */ method, /** @type {unknown[]} */ ...args) => {
+  if (typeof method !== "string" || typeof room?.[method] !== "function") throw wrong(`${call}() needs a room and the name of one of its methods, not ${String(method)}`);
+  if (!(Number.isFinite(ms) && ms >= 0)) throw wrong(`${call}() needs a time in milliseconds, not ${ms}`);
+  // The clock of a movable room takes the name. It is not ready for that during the room's construction.
+  return room.clock[name](matches.has(room) ? method : room[method].bind(room), ms, ...args);
+};
+const [after, every] = [timerByName("after", "setTimeout"), timerByName("every", "setInterval")];
 
 /**
  * @param {any} core the module `@colyseus/core`
@@ -56,57 +68,45 @@ function intercept(room, match, Room) {
  */
 function make(core, schema, coreVersion) {
   const internals = new Internals(core, schema, coreVersion);
+  const exported = { attach, movable, save, after, every, testMove };
   /** @type {Fleet | undefined} */
   let fleet;
 
-  /** @param {any} server @param {{ whenCutOff?: string }} options */
-  function attach(server, { whenCutOff = "disconnect", ...rest } = {}) {
+  /** @param {any} server @param {import("../../colyseus.js").AttachOptions} options */
+  function attach(server, { whenCutOff = "disconnect", drainSeconds = 12, moveEveryMs = 0, ...rest } = {}) {
     internals.check();
     refuseUnknown("attach", rest);
     if (whenCutOff !== "disconnect" && whenCutOff !== "play") throw wrong(`whenCutOff is "disconnect" or "play", not ${whenCutOff}`);
+    if (!(typeof drainSeconds === "number" && drainSeconds >= 1)) throw wrong(`drainSeconds is at least 1, not ${drainSeconds}`);
+    checkPeriod("moveEveryMs", moveEveryMs, MOVE_EVERY_MIN_MS);
     if (!(server instanceof core.Server)) throw wrong("attach() needs a Server of the @colyseus/core that quorate finds; are two installed, or are import and require mixed?");
-    if (fleet) throw wrong("attach() was called already in this process");
-    fleet = new Fleet(internals, server, whenCutOff === "play");
+    // Each suite of a game's tests may start a server of its own.
+    if (fleet && !fleet.hasEnded) throw wrong("attach() was called already in this process");
+    if (fleet?.server !== server) fleet = new Fleet(internals, server, { playsWhenCutOff: whenCutOff === "play", drainMs: drainSeconds * 1000, moveEveryMs }, Object.values(exported));
   }
 
-  /** @param {any} Game @param {{ state?: any, saveEveryMs?: number, reconnectSeconds?: number, version?: string | number }} options */
-  function movable(Game, { state, saveEveryMs = 0, reconnectSeconds = 30, version = "", ...rest } = {}) {
+  /** @param {any} Game @param {import("../../colyseus.js").MovableOptions} options */
+  function movable(Game, { state, saveEveryMs = 0, reconnectSeconds = 30, version = "", holdSeats = true, singleton = false, leaveOut = [], classes = [], ...rest } = {}) {
     internals.check();
     refuseUnknown("movable", rest);
     if (!(Game?.prototype instanceof core.Room) || Game[PLAN]) throw wrong("movable() needs a class that extends Room and is not movable already");
     if (state !== undefined && !(state?.prototype instanceof schema.Schema)) throw wrong("'state' is the class of the room's state, which extends Schema");
-    if (saveEveryMs !== 0 && !(Number.isFinite(saveEveryMs) && saveEveryMs >= SAVE_EVERY_MIN_MS)) throw wrong(`saveEveryMs is 0 or at least ${SAVE_EVERY_MIN_MS}, not ${saveEveryMs}`);
+    checkPeriod("saveEveryMs", saveEveryMs, SAVE_EVERY_MIN_MS);
     if (!(Number.isFinite(reconnectSeconds) && reconnectSeconds >= 1 && reconnectSeconds <= SECONDS_MAX)) throw wrong(`reconnectSeconds is from 1 to ${SECONDS_MAX}, not ${reconnectSeconds}`);
-    const plan = { State: state, shape: new Shape(internals, state), saveEveryMs, reconnectSeconds, version: String(version) };
-
-    class Movable extends Game {
-      static [PLAN] = plan;
-
-      /** @param {any[]} words */
-      constructor(...words) {
-        super(...words);
-        /** @type {{ onCreate?: Function }} */
-        const { onCreate } = this;
-        this.onCreate = async (/** @type {unknown} */ options) => {
-          if (!fleet) throw wrong("a movable room needs attach(server) before the server listens");
-          const match = new Match(fleet, this, plan);
-          matches.set(this, match);
-          intercept(this, match, core.Room);
-          await match.create(options, (...given) => onCreate?.apply(this, given));
-        };
-      }
-    }
-    return Object.defineProperty(Movable, "name", { value: Game.name });
+    for (const [name, value] of Object.entries({ holdSeats, singleton })) if (typeof value !== "boolean") throw wrong(`${name} is true or false, not ${value}`);
+    checkList("leaveOut", leaveOut, "string", "names of fields");
+    checkList("classes", classes, "function", "classes");
+    // This refuses types that cannot move.
+    Shape.of(internals.trees, state);
+    const left = new Set([...leaveOut, ...leftOutOfBuiltIn(core, Game)]);
+    const plan = { Game, State: state, saveEveryMs, reconnectSeconds, version: String(version), holdsSeats: holdSeats, isSingleton: singleton, leaveOut: left, classes };
+    return movableClass(internals, plan, () => {
+      if (!fleet) throw wrong("a movable room needs attach(server) before the server listens");
+      return fleet;
+    });
   }
 
-  /** @param {object} room */
-  async function save(room) {
-    const match = matches.get(room);
-    if (!match) throw wrong("save() needs a room of a movable class");
-    return match.saveOrFail();
-  }
-
-  return { attach, movable, save };
+  return exported;
 }
 
 module.exports = { make };

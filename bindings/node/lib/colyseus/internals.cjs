@@ -1,23 +1,29 @@
-// All that `quorate/colyseus` uses of Colyseus beyond its documented API, and the check that it is there.
-// Owns: private fields and undocumented exports of core 0.17 and 0.18, and of their schema libraries. Does not own: when they are
-// used. Invariant: no other file names one of them.
+// All that `quorate/colyseus` uses of `@colyseus/core` 0.17 and 0.18 beyond their documented API, and the check that it is there.
+// `trees.cjs` does the same for the schema library. Invariant: no other file names a private field of the core.
 "use strict";
 
-const { EventEmitter } = require("node:events");
 const { QuorateError } = require("../error.cjs");
+const { mentionedIds } = require("./patches.cjs");
+const { Trees } = require("./trees.cjs");
 
 const LINES = ["0.17", "0.18"];
-const ROOM_METHODS = ["_onJoin", "_onLeave", "_reserveSeat", "sendFullState", "setMatchmaking"];
+const ROOM_METHODS = ["_onJoin", "_onLeave", "_onMessage", "_reserveSeat", "sendFullState", "setMatchmaking"];
 const ROOM_FIELDS = ["_events", "_reservedSeats", "_reservedSeatTimeouts", "_reconnections", "_serializer", "_internalState", "_lockedExplicitly"];
-/** Bytes of the schema protocol. */
-const [SWITCH_TO_STRUCTURE, CLEAR, DELETE] = [255, 10, 64];
+/** These are from `@colyseus/testing`. */
+const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
+const LATE_ROOM_FIELDS = ["state", "presence", "messages", "_listing", "_simulationInterval", "_autoDisposeTimeout", "_inputController", ...TESTING_FIELDS];
+const HOOKS = ["onCreate", "onJoin", "onDrop", "onReconnect", "onLeave", "onDispose"];
+const CLIENT_FIELDS = /^(id|sessionId|reconnectionToken|state|ref|raw|_(enqueuedMessages|afterNextPatchQueue|numMessagesLastSecond|messageCountResetsAt|lastMessageTime|joinedAt|pendingFrames|pendingFrameClients|input|inputDecoder|inputBuffer|inputAccessor|reckonBaseline|lastInputReceivedAt|receivedInputCount))$/;
+/** The methods of every room that change it when they are called from outside. */
+const REMOTE_METHODS = ["_reserveSeat", "_reserveMultipleSeats", "checkReconnectionToken", "broadcast", "broadcastBytes", "disconnect", "kickClient", "lock", "unlock", "setMetadata", "setPrivate", "setMatchmaking"];
 
 /** @typedef {any} Room A room of Colyseus. */
 /** @typedef {any} Client A client of Colyseus. */
-/** @typedef {any} Ref A schema object or collection. */
-/** @typedef {{ iterable: boolean, items: number[], visible: number[], tags: Array<[number, number]>, subscribed: number[] }} SavedView */
 
 class Internals {
+  /** @type {Set<string | symbol> | undefined} */
+  #roomKeys;
+
   /**
    * @param {any} core the module `@colyseus/core`
    * @param {any} schema the module `@colyseus/schema`
@@ -28,6 +34,7 @@ class Internals {
     this.schema = schema;
     this.version = version;
     this.line = version.split(".").slice(0, 2).join(".");
+    this.trees = new Trees(schema, this.line);
     this.isChecked = false;
   }
 
@@ -36,28 +43,39 @@ class Internals {
     if (this.isChecked) return;
     const refuse = (/** @type {string} */ why) => new QuorateError("CONFIG", `quorate/colyseus cannot work with @colyseus/core ${this.version}: ${why}`);
     if (!LINES.includes(this.line)) throw refuse(`it knows ${LINES.join(" and ")}`);
-    const { core, schema } = this;
+    const { core } = this;
     const room = new core.Room();
-    const root = new schema.Encoder(new schema.Reflection()).root;
-    const view = new schema.StateView();
     /** @type {Array<[any, string[]]>} */
     const needed = [
       [room, [...ROOM_METHODS, ...ROOM_FIELDS]],
       [core.matchMaker, ["handleCreateRoom", "getAllHandlers", "getLocalRoomById", "stats"]],
-      [core, ["ClientState", "RoomInternalState"]],
-      [schema, ["$refId", "$changes", "TypeContext", "Decoder"]],
-      [root, ["nextUniqueId", "changeTrees"]],
-      [new schema.SetSchema(), ["$items", "$refId"]],
-      [view, this.line === "0.17" ? ["visible"] : ["_bindRoot", "isVisible", "markVisible", "addTag", "hasTagOnTree", "isSubscribed", "_setSubscribed"]],
+      [core, ["ClientState", "RoomInternalState", "getMessageBytes"]],
+      ...this.trees.needs(),
     ];
     const missing = needed.flatMap(([object, names]) => names.filter((name) => !(name in object)));
     if (missing.length > 0) throw refuse(`it lacks ${missing.join(", ")}`);
     this.isChecked = true;
   }
 
-  /** What a server was made of. `http` is missing unless its transport is a `WebSocketTransport`. @param {any} server */
-  partsOf({ options: { presence, driver, devMode } = /** @type {any} */ ({}), transport }) {
-    return { presence, driver, devMode, http: transport?.wss && transport.server };
+  /** Returns the HTTP server of a `WebSocketTransport`. @param {any} transport @returns {import("node:http").Server | undefined} */
+  httpOf(transport) {
+    return transport?.wss && transport.server?.listenerCount("upgrade") ? transport.server : undefined;
+  }
+
+  /** Returns the transport of a server, which loads its default one some time after its construction. @param {any} server */
+  async transportOf(server) {
+    return server._onTransportReady;
+  }
+
+  /** Lets `filter` decide which events of a type of room the game hears. @param {string} name @param {(event: string, room: Room) => boolean} filter */
+  filterEvents(name, filter) {
+    const handler = this.core.matchMaker.getAllHandlers()[name];
+    handler.emit = (/** @type {any[]} */ ...words) => filter(words[0], words[1]) && Object.getPrototypeOf(handler).emit.apply(handler, words);
+  }
+
+  /** Has the creation of a room that was stopped return another room's listing. @param {Room} room @param {object} listing */
+  answerWith(room, listing) {
+    room._listing = listing;
   }
 
   /** The room classes by their names, with the options that their definition adds. @returns {Array<[string, any, object]>} */
@@ -110,7 +128,7 @@ class Internals {
 
   /** Whether the room waits for a reconnection with this token. @param {Room} room @param {string} token */
   awaitsToken(room, token) {
-    return token in room._reconnections;
+    return Object.hasOwn(room._reconnections, token);
   }
 
   /** Lets `allowReconnection` take a client that went before it had confirmed its reconnection. @param {Client} client */
@@ -123,22 +141,21 @@ class Internals {
     client.state = this.core.ClientState.LEAVING;
   }
 
-  /**
-   * Puts a player of the former owner into the room and drops it, so that Colyseus treats its seat as any other.
-   *
-   * @param {Room} room
-   * @param {object} fields
-   * @param {number} code
-   * @param {(client: Client) => void} seated is called before the drop
-   */
-  dropAbsent(room, fields, code, seated) {
-    const nothing = () => {};
-    const methods = { send: nothing, sendBytes: nothing, raw: nothing, enqueueRaw: nothing, leave: nothing, error: nothing };
-    const client = { ...fields, ...methods, ref: new EventEmitter(), readyState: 3 };
-    seated(client);
+  /** Puts a player of the former owner into the room. @param {Room} room @param {Client} client */
+  seat(room, client) {
     room.clients.push(client);
     room._listing.clients += 1;
+  }
+
+  /** Does what Colyseus does when a connection ends. @param {Room} room @param {Client} client @param {number} code @returns {Promise<void>} */
+  drop(room, client, code) {
     return room._onLeave(client, code);
+  }
+
+  /** Forgets all reservations and awaited reconnections. Code that waits for one never goes on. @param {Room} room */
+  abandonSeats(room) {
+    Object.values(room._reservedSeatTimeouts).forEach((timer) => clearTimeout(timer));
+    room._reconnections = {};
   }
 
   /** Adds players to the statistics of this process. @param {number} count */
@@ -156,8 +173,9 @@ class Internals {
   /** Stops a room at once, without touching its listing. Resolves when Colyseus has forgotten it. @param {Room} room @param {number} code */
   stop(room, code) {
     room._listing.roomId = undefined;
-    Object.values(room._reservedSeatTimeouts).forEach((timer) => clearTimeout(timer));
-    const stopped = room.disconnect(code);
+    this.countPlayers(-Object.keys(room._reconnections).length);
+    this.abandonSeats(room);
+    const stopped = this.core.Room.prototype.disconnect.call(room, code);
     room._events.emit("dispose");
     return stopped;
   }
@@ -167,145 +185,133 @@ class Internals {
     return this.core.Room.prototype._reserveSeat.call(room, sessionId, options, auth);
   }
 
-  /** The schema classes of a state in the order of their ids, each with its fields. @param {any} State @returns {Array<[any, any[]]>} */
-  classes(State) {
-    const fields = (/** @type {any} */ Class) => {
-      const [metadata, all] = [Class[/** @type {any} */ (Symbol).metadata], /** @type {any[]} */ ([])];
-      for (const index in metadata) all[Number(index)] = metadata[index];
-      return all;
-    };
-    return Object.values(this.schema.TypeContext.cache(State).types).map((Class) => [Class, fields(Class)]);
+  /** Returns the fields that the game has given its room. @param {Room} room */
+  fieldsOfRoom(room) {
+    this.#roomKeys ??= new Set([...Object.keys(new this.core.Room()), ...Object.getOwnPropertyNames(this.core.Room.prototype), ...LATE_ROOM_FIELDS, ...HOOKS]);
+    return Reflect.ownKeys(room).filter((key) => !this.#roomKeys?.has(key));
   }
 
-  /** The number by which clients know an object. @param {Ref} ref @returns {number} */
-  idOf(ref) {
-    return ref[this.schema.$refId];
+  /** Returns `auth`, `userData`, `view` and the fields that the game has given a client. @param {Client} client */
+  fieldsOfClient(client) {
+    return Object.keys(client).filter((key) => !CLIENT_FIELDS.test(key));
   }
 
-  /** @param {Ref} ref @param {number} id */
-  setId(ref, id) {
-    Object.defineProperty(ref, this.schema.$refId, { value: id, enumerable: false, writable: true });
+  /** Returns the objects that Colyseus has made for a room, by name. @param {Room} room @returns {Array<[string, unknown]>} */
+  belongingsOf(room) {
+    return Object.entries({ clock: room.clock, clients: room.clients, presence: room.presence, listing: room._listing, inputs: room._inputController?.api });
   }
 
-  /** @param {Ref} state */
-  #root(state) {
-    return state[this.schema.$changes].root;
+  /** Returns the timer of the game loop. @param {Room} room */
+  loopOf(room) {
+    return room._simulationInterval;
   }
 
-  /** @param {Ref} state @returns {number} */
-  nextId(state) {
-    return this.#root(state).nextUniqueId;
+  /** Lets patches drive the clock again. @param {Room} room @param {unknown} timer */
+  forgetLoop(room, timer) {
+    if (room._simulationInterval === timer) room._simulationInterval = undefined;
   }
 
-  /** @param {Ref} state @param {number} id */
-  setNextId(state, id) {
-    this.#root(state).nextUniqueId = id;
+  /** Starts the count for `maxMessagesPerSecond` anew. @param {Client} client */
+  forgetRate(client) {
+    client._numMessagesLastSecond = 0;
   }
 
-  /** The elements of a set or collection with the indexes by which clients know them, and the next index. @param {Ref} set */
-  indexed(set) {
-    return { entries: [...set.$items], next: set.$refId };
+  /** Gives each message of a client to `take`. Returns the function that handles one. @param {Room} room @param {(client: Client, bytes: Buffer) => void} take */
+  divertMessages(room, take) {
+    const own = Object.hasOwn(room, "_onMessage") && room._onMessage;
+    room._onMessage = take;
+    // Simulated latency and `@colyseus/testing` replace the method of the prototype.
+    return (/** @type {Client} */ client, /** @type {Buffer} */ bytes) => (own || Object.getPrototypeOf(room)._onMessage).call(room, client, bytes);
   }
 
-  /** @param {Ref} set @param {number} index */
-  setNextIndex(set, index) {
-    set.$refId = index;
+  /** @param {Room} room @param {(client: Client, options: { reconnectionToken?: string, skipHandshake?: boolean }, join: (client: Client) => unknown) => unknown} take */
+  divertJoins(room, take) {
+    const join = room._onJoin;
+    room._onJoin = (/** @type {any[]} */ ...[client, context, options]) => take(client, options ?? {}, (chosen) => join.call(room, chosen, context, options));
   }
 
-  /** @param {Ref} state @param {any} view @returns {SavedView} */
-  saveView(state, view) {
-    const items = view.iterable ? view.items.map((/** @type {Ref} */ ref) => this.idOf(ref)) : [];
-    /** @type {SavedView} */
-    const saved = { iterable: view.iterable, items, visible: [], tags: [], subscribed: [] };
-    for (const tree of Object.values(this.#root(state).changeTrees)) {
-      const id = this.idOf(tree.ref);
-      let tags = 0;
-      if (this.line === "0.17") {
-        if (view.visible.has(tree)) saved.visible.push(id);
-        tags = view.tags?.get(tree) ?? 0;
-      } else {
-        if (view.isVisible(tree)) saved.visible.push(id);
-        if (view.isSubscribed(tree)) saved.subscribed.push(id);
-        for (const tag of tree.tagViews?.keys() ?? []) if (view.hasTagOnTree(tree, tag)) tags |= tag;
-      }
-      if (tags !== 0) saved.tags.push([id, tags]);
-    }
-    return saved;
+  /** @param {Room} room @param {(client: Client, code: number, leave: () => Promise<void>) => Promise<void>} take */
+  divertLeaves(room, take) {
+    const leave = room._onLeave;
+    room._onLeave = (/** @type {Client} */ client, /** @type {number} */ code) => take(client, code, () => leave.call(room, client, code));
   }
 
-  /** Marks exactly what was marked: `view.add` would also show the children of an object. @param {Ref} state @param {SavedView} saved */
-  restoreView(state, { iterable, items, visible, tags, subscribed }) {
-    const [view, root] = [new this.schema.StateView(iterable), this.#root(state)];
-    const trees = root.changeTrees;
-    for (const id of items) if (trees[id]) view.items.push(trees[id].ref);
-    if (this.line === "0.17") {
-      for (const id of visible) view.visible.add(trees[id]);
-      view.tags = new WeakMap(tags.map(([id, mask]) => [trees[id], mask]));
-    } else {
-      view._bindRoot(root);
-      for (const id of visible) view.markVisible(trees[id]);
-      for (const [id, mask] of tags) view.addTag(trees[id], mask);
-      for (const id of subscribed) view._setSubscribed(trees[id]);
-    }
-    return view;
+  /** Has Colyseus queue what is sent to a client, until that has confirmed a token. Returns the queue. @param {Client} client @returns {Uint8Array[]} */
+  beginQueue(client) {
+    client.state = this.core.ClientState.JOINING;
+    return (client._enqueuedMessages = []);
+  }
+
+  /** @param {Client} client @returns {Uint8Array[] | undefined} */
+  queueOf(client) {
+    return client._enqueuedMessages;
+  }
+
+  /** Keeps the end of a client's present connection from the room. @param {Client} client */
+  ignoreClose({ ref }) {
+    ref.removeListener("close", ref.onleave);
+  }
+
+  /** Returns the client of a room that has joined over a socket. @param {Room} room @param {string} sessionId @param {unknown} socket */
+  clientOn(room, sessionId, socket) {
+    const client = room?.clients.getById(sessionId);
+    return client?.ref._socket === socket && client.state === this.core.ClientState.JOINED ? client : undefined;
   }
 
   /**
-   * Calls `confirmed` when a client has confirmed its token and is to get the whole state. If that gives true, the client has an
-   * older state, which the whole one does not fully replace.
+   * Gives a client that is still in the room the connection of a new one, and prepares its join as a reconnection.
+   * It keeps its token and its place in `room.clients`.
+   *
+   * @param {Room} room @param {Client} client @param {Client} fresh
+   */
+  revive(room, client, fresh) {
+    const { sessionId, reconnectionToken, _enqueuedMessages } = client;
+    Object.assign(Object.setPrototypeOf(client, Object.getPrototypeOf(fresh)), fresh, { _enqueuedMessages });
+    // Colyseus calls this in the same turn, right after it has appended the client.
+    const resolve = () => {
+      room.clients.length -= 1;
+      client.reconnectionToken = reconnectionToken;
+      delete room._reservedSeats[sessionId];
+      delete room._reconnections[reconnectionToken];
+    };
+    room._reservedSeats[sessionId] = [true, client.auth, false, true];
+    room._reconnections[reconnectionToken] = [sessionId, { resolve }];
+    return client;
+  }
+
+  /** Returns the whole state as a client sees it, without the code of the message. @param {Room} room @param {Client} client */
+  wholeState(room, client) {
+    return Buffer.from(room._serializer.getFullState(client).subarray(1));
+  }
+
+  /**
+   * Calls `confirmed` when a client has confirmed its token and is to get the whole state. One that is back has an older state,
+   * which the whole one does not fully replace.
    *
    * @param {Room} room
-   * @param {(client: Client) => boolean} confirmed
+   * @param {(client: Client) => { isBack: boolean, sets?: Map<number, number[]> }} confirmed
    */
-  onFullState(room, confirmed) {
+  onConfirmed(room, confirmed) {
+    const { ClientState, Protocol } = this.core;
+    const handle = this.divertMessages(room, (client, bytes) => {
+      if (!room.state && bytes[0] === Protocol.JOIN_ROOM && client.state === ClientState.JOINING) confirmed(client);
+      handle(client, bytes);
+    });
     const send = room.sendFullState;
     room.sendFullState = (/** @type {Client} */ client) => {
-      if (!confirmed(client)) return send.call(room, client);
+      const { isBack, sets } = confirmed(client);
+      if (!isBack) return send.call(room, client);
       // Changes that the whole state has must not come again as a patch.
       const { state } = client;
-      client.state = this.core.ClientState.JOINING;
+      client.state = ClientState.JOINING;
       room.broadcastPatch();
       client.state = state;
       send.call(room, client);
-      this.#repair(room, client);
+      const idsIn = room._serializer.hasFilters ? (/** @type {Buffer} */ whole) => mentionedIds(this.trees, room.state, whole) : undefined;
+      const patch = this.trees.repair(room.state, () => this.wholeState(room, client), idsIn, sets);
+      if (patch) client.raw(Buffer.concat([Buffer.from([Protocol.ROOM_STATE_PATCH]), patch]));
     };
-  }
-
-  /**
-   * Removes what a client kept from before its reconnection: fields that are unset now, and with 0.17 the elements of collections.
-   *
-   * @param {Room} room
-   * @param {Client} client
-   */
-  #repair(room, client) {
-    const { schema, core } = this;
-    const { changeTrees } = this.#root(room.state);
-    const fields = new Map(this.classes(room.state.constructor));
-    /** @type {Array<[number, number[]]>} */
-    let repairs = [];
-    for (const { ref } of Object.values(changeTrees)) {
-      const unset = fields.get(ref.constructor)?.filter((field) => !field.deprecated && (ref[field.name] ?? null) === null);
-      const operations = unset?.map((field) => DELETE | field.index) ?? (this.line === "0.17" ? [CLEAR] : []);
-      if (operations.length > 0) repairs.push([this.idOf(ref), operations]);
-    }
-    if (repairs.length === 0) return;
-    const whole = Buffer.from(room._serializer.getFullState(client).subarray(1));
-    if (room._serializer.hasFilters) {
-      // A client complains of objects that it does not see.
-      const decoder = new schema.Decoder(new room.state.constructor());
-      decoder.decode(whole);
-      repairs = repairs.filter(([id]) => decoder.root.refs.has(id));
-    }
-    const patch = [core.Protocol.ROOM_STATE_PATCH];
-    for (const [id, operations] of repairs) {
-      patch.push(SWITCH_TO_STRUCTURE);
-      schema.encode.number(patch, id, { offset: patch.length });
-      patch.push(...operations);
-    }
-    // In one patch with the clearing, the client finds its objects again by their ids.
-    const refill = this.line === "0.17" ? [Buffer.from([SWITCH_TO_STRUCTURE, 0]), whole] : [];
-    client.raw(Buffer.concat([Buffer.from(patch), ...refill]));
   }
 }
 
-module.exports = { Internals };
+module.exports = { Internals, REMOTE_METHODS };

@@ -6,9 +6,12 @@
 //   owner to forwarder   the bytes for the player; an end before the first one means "not here"
 "use strict";
 
-const { IncomingMessage } = require("node:http");
-const { setTimeout: sleep } = require("node:timers/promises");
-const { PREFIX, YOUNG_MS } = require("./match.cjs");
+const { Detours } = require("./detours.cjs");
+const { describeRequest, rebuildRequest } = require("./forwarded.cjs");
+const { frame, read, readFrame } = require("./frames.cjs");
+const { PREFIX } = require("./saves.cjs");
+const { YOUNG_MS } = require("./seats.cjs");
+const { sleep, until } = require("./wait.cjs");
 
 const SERVICE = "colyseus";
 /** How long a request waits for its room. A client that reconnects then tries again. */
@@ -19,9 +22,12 @@ const LOOK_MAX_MS = 250;
 const HEAD_MAX = 1024 * 1024;
 /** How long the last bytes of closed connections may take before the process ends. */
 const FLUSH_MS = 100;
+/** How long the owners may take to reroute the players that this process forwards. */
+const REROUTE_MS = 2_000;
 
 /** @typedef {import("node:stream").Duplex} Duplex */
-/** @typedef {{ roomId: string, sessionId: string, token: string | null }} Wish */
+/** @typedef {{ roomId: string, sessionId: string, token: string | null, isYoung: boolean }} Wish */
+/** @typedef {import("node:http").IncomingMessage} IncomingMessage */
 /** @typedef {{ node: string, isMovable: boolean }} Place */
 
 /** What a request asks for, if it is one for a room. @param {string} url @returns {Wish | undefined} */
@@ -30,7 +36,9 @@ function wishOf(url) {
   const roomId = at < 0 ? undefined : /\/[\w-]+\/([\w-]{1,256})$/.exec(url.slice(0, at))?.[1];
   const query = new URLSearchParams(url.slice(at + 1));
   const sessionId = query.get("sessionId");
-  return roomId && sessionId ? { roomId, sessionId, token: query.get("reconnectionToken") } : undefined;
+  const token = query.get("reconnectionToken");
+  // Only the client's own retries say "true". After `client.reconnect()`, it counts its uptime anew.
+  return roomId && sessionId ? { roomId, sessionId, token, isYoung: !token || query.get("skipHandshake") !== "true" } : undefined;
 }
 
 /** @param {string | undefined} url one with a query @param {string} name @param {string} value */
@@ -41,27 +49,8 @@ function withParameter(url = "", name, value) {
   return url.slice(0, at) + query;
 }
 
-/**
- * Waits for so many bytes of a stream, or for any. Gives null if it ends before.
- *
- * @param {Duplex} stream
- * @param {number} [count]
- * @returns {Promise<Buffer | null>}
- */
-function read(stream, count) {
-  return new Promise((resolve) => {
-    const done = (/** @type {Buffer | null} */ bytes = null) => {
-      stream.off("readable", look).off("end", done).off("close", done);
-      resolve(bytes && bytes.length >= (count ?? 1) ? bytes : null);
-    };
-    const look = () => {
-      const bytes = stream.read(count);
-      if (bytes || stream.destroyed || stream.readableEnded) done(bytes);
-    };
-    stream.on("readable", look).on("end", done).on("close", done);
-    look();
-  });
-}
+/** Returns from when a player that connects now would reconnect by itself. @param {Wish} wish */
+const matureAt = ({ isYoung }) => (isYoung ? performance.now() + YOUNG_MS : 0);
 
 class Router {
   /** Questions for a room's place that are under way. @type {Map<string, Promise<Place | null | undefined>>} */
@@ -70,15 +59,21 @@ class Router {
   #movable = new Map();
   /** The requests that have not reached their room yet. @type {Map<Duplex, Wish>} */
   #waiting = new Map();
-  /** When the last player joined through this process. */
-  #joinedAt = -Infinity;
+  /** The connections that this process forwards, each with the node of its room. @type {Map<Duplex, { node: string, from: number }>} */
+  #forwarded = new Map();
+  /** @type {Function[]} */
+  listeners = [];
+  /** @type {import("node:http").Server | undefined} */
+  http;
 
-  /**
-   * @param {import("./fleet.cjs").Fleet} fleet
-   * @param {import("node:http").Server} http
-   */
-  constructor(fleet, http) {
+  /** @param {import("./fleet.cjs").Fleet} fleet */
+  constructor(fleet) {
     this.fleet = fleet;
+    this.detours = new Detours(fleet);
+  }
+
+  /** @param {import("node:http").Server} http */
+  takeOver(http) {
     this.listeners = http.listeners("upgrade");
     this.http = http;
     http.removeAllListeners("upgrade").on("upgrade", (request, socket, head) => {
@@ -90,22 +85,31 @@ class Router {
     });
   }
 
+  /** Returns the functions that end the listening. */
   listen() {
-    return this.fleet.node.listen(SERVICE, (stream) => {
+    const receive = (/** @type {Duplex} */ stream) => {
       stream.on("error", () => {});
       this.#receive(stream).then((isTaken) => isTaken || stream.destroy(), () => stream.destroy());
-    });
+    };
+    return Promise.all([this.fleet.node.listen(SERVICE, receive), this.detours.listen()]);
   }
 
   get movableCount() {
     return this.#movable.size;
   }
 
-  /** Waits until the players that this process forwards would reconnect. Then it disconnects those of movable rooms in turn. */
+  /** Has the players that this process forwards reconnect through another one, each as soon as it would. */
   async drain() {
-    while (!this.fleet.hasCrashed && (this.#waiting.size > 0 || performance.now() - this.#joinedAt < YOUNG_MS)) await sleep(LOOK_MS);
+    const { fleet } = this;
+    const isOld = () => this.#waiting.size === 0 && [...this.#forwarded.values()].every(({ from }) => from <= performance.now());
+    await until(() => fleet.hasCrashed || isOld(), Math.min(HOLD_MAX_MS, fleet.deadline - performance.now()), LOOK_MS);
+    const socketsTo = (/** @type {string} */ owner) => [...this.#forwarded].filter(([, { node }]) => node === owner).map(([socket]) => socket);
+    const owners = new Set([...this.#forwarded.values()].map(({ node }) => node));
+    await Promise.all([...owners].map(async (node) => {
+      if (await this.detours.ask(node)) await until(() => socketsTo(node).length === 0, REROUTE_MS, LOOK_MS);
+      else await Promise.all(socketsTo(node).map((socket) => fleet.turn(1).then(() => socket.destroy())));
+    }));
     await sleep(FLUSH_MS);
-    await Promise.all([...this.#movable.keys()].map((socket) => this.fleet.turn(1).then(() => socket.destroy())));
   }
 
   /** While this process is cut off, disconnects each player of a movable room as soon as it would reconnect. */
@@ -118,10 +122,10 @@ class Router {
     }
   }
 
-  /** @param {Duplex} socket @param {string | null} token */
-  #noteMovable(socket, token) {
+  /** @param {Duplex} socket @param {Wish} wish */
+  #noteMovable(socket, wish) {
     if (socket.destroyed) return;
-    this.#movable.set(socket, token ? 0 : performance.now() + YOUNG_MS);
+    this.#movable.set(socket, matureAt(wish));
     socket.once("close", () => this.#movable.delete(socket));
   }
 
@@ -133,16 +137,16 @@ class Router {
   /** @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head */
   async #route(wish, request, socket, head) {
     const { fleet } = this;
-    const until = performance.now() + HOLD_MAX_MS;
-    for (let pause = LOOK_MS; !socket.destroyed && performance.now() < until; pause = Math.min(pause * 1.2, LOOK_MAX_MS)) {
+    const end = performance.now() + HOLD_MAX_MS;
+    for (let pause = LOOK_MS; !socket.destroyed && performance.now() < end; pause = Math.min(pause * 1.2, LOOK_MAX_MS)) {
       if (await this.#admit(wish, request, socket, head)) return;
       // A player that reconnects can try another process.
       if (wish.token && (fleet.isCutOff || fleet.isLeaving)) break;
       const place = await this.#find(wish.roomId);
       if (place === null && !fleet.matchMaker.getLocalRoomById(wish.roomId)) return this.#upgrade(request, socket, head);
       if (place && (await this.#forward(place.node, request, socket, head))) {
-        if (place.isMovable) this.#noteMovable(socket, wish.token);
-        if (!wish.token) this.#joinedAt = performance.now();
+        if (place.isMovable) this.#noteMovable(socket, wish);
+        if (!socket.destroyed) this.#forwarded.set(socket.once("close", () => this.#forwarded.delete(socket)), { node: place.node, from: matureAt(wish) });
         return;
       }
       await sleep(pause);
@@ -157,7 +161,7 @@ class Router {
       // A movable room goes by its claim. Its listing can be missing, or that of a former owner.
       const owner = await fleet.node.owner(PREFIX + roomId);
       if (owner) return owner.node === (await fleet.id) ? undefined : { node: owner.node, isMovable: true };
-      const [saved, listing] = await Promise.all([fleet.node.saved(PREFIX + roomId), fleet.driver.findOne({ roomId })]);
+      const [saved, listing] = await Promise.all([fleet.node.saved(PREFIX + roomId), fleet.listings.find({ roomId })]);
       if (saved || listing?.processId === fleet.matchMaker.processId) return undefined;
       if (!listing) return null;
       const row = (await fleet.table()).get(listing.processId);
@@ -173,15 +177,17 @@ class Router {
    *
    * @param {Wish} wish @param {IncomingMessage} request @param {Duplex} socket @param {Buffer} head
    */
-  async #admit({ roomId, sessionId, token }, request, socket, head) {
+  async #admit(wish, request, socket, head) {
+    const { roomId, sessionId, token } = wish;
     const { fleet } = this;
-    const until = performance.now() + HOLD_MAX_MS;
-    for (; !socket.destroyed && performance.now() < until; await sleep(LOOK_MS)) {
+    const end = performance.now() + HOLD_MAX_MS;
+    for (; !socket.destroyed && performance.now() < end; await sleep(LOOK_MS)) {
       const match = fleet.matches.get(roomId);
-      if (fleet.isArriving(roomId)) continue;
+      if (fleet.arrivals.has(roomId) || match?.frozen) continue;
       // A refusal is final, so only the owner gives one. A former owner does not know the seats and tokens of its successor.
       if (match?.isOpen && !fleet.isCutOff && !match.seats.knows(sessionId, token) && !(await match.isOwner())) return false;
       if (match ? !match.isOpen || fleet.isCutOff : !fleet.matchMaker.getLocalRoomById(roomId)) return false;
+      if (match?.frozen) continue;
       if (match && token) {
         const expected = match.seats.expect(sessionId, token);
         if (expected === undefined) continue;
@@ -191,7 +197,7 @@ class Router {
         // A player that joined now would hold the move up for 5 s.
         continue;
       }
-      if (match) this.#noteMovable(socket, token);
+      if (match) this.#noteMovable(socket, wish);
       this.#upgrade(request, socket, head);
       return true;
     }
@@ -206,12 +212,7 @@ class Router {
   async #forward(node, request, socket, head) {
     const stream = await this.fleet.node.connect(node, SERVICE).catch(() => undefined);
     if (!stream) return false;
-    const { method, url, headers, rawHeaders } = request;
-    const { remoteAddress, remotePort, remoteFamily, encrypted } = /** @type {import("node:tls").TLSSocket} */ (request.socket);
-    const json = Buffer.from(JSON.stringify([{ method, url, headers, rawHeaders }, { remoteAddress, remotePort, remoteFamily, encrypted }]));
-    const length = Buffer.alloc(4);
-    length.writeUInt32BE(json.length);
-    stream.on("error", () => {}).write(Buffer.concat([length, json, head]));
+    stream.on("error", () => {}).write(Buffer.concat([frame(describeRequest(request)), head]));
     const close = () => stream.destroy();
     socket.once("close", close);
     const first = await read(stream);
@@ -231,14 +232,12 @@ class Router {
 
   /** Takes a connection that another process forwards. @param {Duplex} stream */
   async #receive(stream) {
-    const length = (await read(stream, 4))?.readUInt32BE() ?? 0;
-    const json = length > 0 && length <= HEAD_MAX && (await read(stream, length));
-    if (!json) return false;
-    const [fields, address] = JSON.parse(json.toString());
-    const socket = Object.assign(stream, address, { setTimeout: () => stream, setNoDelay: () => stream });
-    const request = Object.assign(new IncomingMessage(socket), fields, { httpVersion: "1.1", complete: true });
-    const wish = wishOf(request.url);
-    return wish !== undefined && this.#admit(wish, request, socket, Buffer.alloc(0));
+    const description = await readFrame(stream, HEAD_MAX);
+    const request = description && rebuildRequest(description, stream);
+    const wish = wishOf(request?.url ?? "");
+    if (!request || !wish || !(await this.#admit(wish, request, stream, Buffer.alloc(0)))) return false;
+    this.detours.add(stream, { ...wish, from: matureAt(wish) });
+    return true;
   }
 }
 

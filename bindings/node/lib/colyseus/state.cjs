@@ -1,26 +1,52 @@
-// A schema state as plain data and back, and the fingerprint of its classes.
-// Owns: the shape of that data. Does not own: private fields (`internals`). Invariant: each object comes back under the id by which
-// clients know it, so that they keep their objects and listeners.
+// The classes of a state, and a state as plain data for rooms that have `onCacheRoom` or `onRestoreRoom`.
+// Invariant: each object comes back under the id by which clients know it, so that they keep their objects and listeners.
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
+const { matchClasses } = require("./evolution.cjs");
+const { COLLECTIONS } = require("./trees.cjs");
 
-const COLLECTIONS = { map: "MapSchema", array: "ArraySchema", set: "SetSchema", collection: "CollectionSchema" };
+/** @typedef {import("./trees.cjs").Trees} Trees */
 
-/** @typedef {import("./internals.cjs").Internals} Internals */
+/** @type {WeakMap<object, Shape>} */
+const shapes = new WeakMap();
 
 /** The classes of one state. */
 class Shape {
+  /** @type {Map<string, import("./evolution.cjs").Counterpart[]>} */
+  #matches = new Map();
+
+  /** @param {Trees} trees @param {any} State */
+  static of(trees, State) {
+    if (!shapes.has(State ?? trees)) shapes.set(State ?? trees, new Shape(trees, State));
+    return /** @type {Shape} */ (shapes.get(State ?? trees));
+  }
+
   /**
-   * @param {Internals} internals
+   * @param {Trees} trees
    * @param {any} State
    */
-  constructor(internals, State) {
-    this.internals = internals;
-    this.classes = State ? internals.classes(State) : [];
+  constructor(trees, State) {
+    this.trees = trees;
+    this.classes = State ? trees.classes(State) : [];
     this.numbers = new Map(this.classes.map(([Class], number) => [Class, number]));
+    /** @type {import("./evolution.cjs").Described[]} */
+    const described = this.classes.map(([Class, fields]) => ({
+      name: Class.name,
+      parent: this.numbers.get(Object.getPrototypeOf(Class)),
+      fields: fields.map(({ name, type, tag }) => [name, this.#describe(name, type), tag]),
+    }));
     /** What clients and saves rely on. */
-    this.fingerprint = JSON.stringify(this.classes.map(([, fields]) => fields.map(({ name, type, tag }) => [name, this.#describe(name, type), tag])));
+    this.fingerprint = JSON.stringify(described.map(({ fields }) => fields));
+    /** The same with what another release needs to find its own classes. */
+    this.description = JSON.stringify(described);
+  }
+
+  /** Returns the counterpart of each class of another release. Throws unless this one has only appended to it. @param {string} description */
+  match(description = this.description) {
+    let found = this.#matches.get(description);
+    if (!found) this.#matches.set(description, (found = matchClasses(JSON.parse(description), JSON.parse(this.description))));
+    return found;
   }
 
   /** @param {string} name @param {any} type @returns {unknown} */
@@ -41,49 +67,50 @@ class Shape {
    */
   save(value, seen = new Set()) {
     if (typeof value !== "object" || value === null) return value;
-    const { internals } = this;
-    const id = internals.idOf(value);
+    const { trees } = this;
+    const id = trees.idOf(value);
     if (seen.has(id)) return [id];
     seen.add(id);
     const save = (/** @type {unknown} */ child) => this.save(child, seen);
     const number = this.numbers.get(value.constructor);
     if (number !== undefined) return [id, number, this.classes[number][1].map((field) => (field.deprecated ? undefined : save(value[field.name])))];
-    const { MapSchema, ArraySchema, SetSchema, CollectionSchema } = internals.schema;
+    const { MapSchema, ArraySchema, SetSchema, CollectionSchema } = trees.schema;
     if (value instanceof MapSchema) return [id, "map", Array.from(value, ([key, child]) => [key, save(child)])];
     if (value instanceof ArraySchema) return [id, "array", Array.from(value, save)];
     if (!(value instanceof SetSchema || value instanceof CollectionSchema)) throw new TypeError(`the state holds a ${value.constructor?.name}, which its schema does not know`);
-    const { entries, next } = internals.indexed(value);
+    const { entries, next } = trees.indexed(value);
     return [id, value instanceof SetSchema ? "set" : "collection", entries.map(([index, child]) => [index, save(child)]), next];
   }
 
   /**
    * @param {any} saved
    * @param {number} gap how many indexes of sets clients may know beyond the save
+   * @param {import("./evolution.cjs").Counterpart[]} classes
    * @param {Map<number, unknown>} made
    * @returns {any}
    */
-  restore(saved, gap, made = new Map()) {
+  restore(saved, gap, classes, made = new Map()) {
     if (!Array.isArray(saved)) return saved;
     const [id, kind, contents, next] = saved;
     if (kind === undefined) return made.get(id);
-    const { internals } = this;
-    const restore = (/** @type {unknown} */ child) => this.restore(child, gap, made);
-    const [Class, fields] = typeof kind === "number" ? this.classes[kind] : [internals.schema[COLLECTIONS[/** @type {keyof COLLECTIONS} */ (kind)]]];
+    const { trees } = this;
+    const restore = (/** @type {unknown} */ child) => this.restore(child, gap, classes, made);
+    const [Class, fields] = typeof kind === "number" ? this.classes[classes[kind].number] : [trees.schema[COLLECTIONS[/** @type {keyof COLLECTIONS} */ (kind)]]];
     const value = new Class();
-    internals.setId(value, id);
+    trees.setId(value, id);
     made.set(id, value);
     if (fields) {
-      fields.forEach((field, index) => field.deprecated || (value[field.name] = restore(contents[index])));
+      classes[kind].indexes.forEach((index, old) => fields[index].deprecated || (value[fields[index].name] = restore(contents[old])));
     } else if (kind === "map") {
       for (const [key, child] of contents) value.set(key, restore(child));
     } else if (kind === "array") {
       for (const child of contents) value.push(restore(child));
     } else {
       for (const [index, child] of contents) {
-        internals.setNextIndex(value, index);
+        trees.setNextIndex(value, index);
         value.add(restore(child));
       }
-      internals.setNextIndex(value, next + gap);
+      trees.setNextIndex(value, next + gap);
     }
     return value;
   }

@@ -1,0 +1,132 @@
+// Brings a room into this process, in steps: `create`, `restore`, `open`, `finish`. `departure.cjs` takes them for a hand-over,
+// and `vacancies.cjs` for a room without an owner.
+// Invariant: before `open`, nobody can reach the copy, and `abort` removes it without a hook.
+"use strict";
+
+const { catchUp } = require("./built-in.cjs");
+const { PREFIX, unpack } = require("./saves.cjs");
+const { SPLIT, restore, workOf } = require("./snapshot.cjs");
+const { signal, until, within } = require("./wait.cjs");
+
+/** How long a restored room stays paused for players that are not back yet. */
+const RETURN_MS = 1_000;
+/** How long a restore waits for calls that `onCreate` has not awaited, and the longest timer that it lets them await. */
+const [LOADING_MS, NAP_MS] = [3_000, 200];
+const STEP_MAX_MS = 60_000;
+/** A refusal that says nothing about the room. */
+const BUSY = "the next process cannot take it now";
+
+/** @typedef {import("./match.cjs").Match} Match */
+
+class Arrival {
+  /** @type {Match} */
+  match = /** @type {any} */ (undefined);
+  roomId = "";
+  isOpen = false;
+  #created = signal();
+  #admitted = signal();
+  /** @type {Promise<unknown> | undefined} */
+  #creation;
+  /** @type {import("./saves.cjs").Saved} */
+  #saved = /** @type {any} */ (undefined);
+  /** @type {Buffer | undefined} */
+  #bytes;
+  #isFinished = false;
+
+  /** @param {import("./fleet.cjs").Fleet} fleet */
+  constructor(fleet) {
+    this.fleet = fleet;
+  }
+
+  /** Runs the room's constructor and `onCreate`. @param {string} roomId @param {Partial<import("./saves.cjs").Saved>} about */
+  async create(roomId, about) {
+    const { fleet } = this;
+    if (fleet.isLeaving || fleet.arrivals.has(roomId)) throw new Error(BUSY);
+    fleet.types.check(about);
+    fleet.arrivals.set((this.roomId = roomId), this);
+    this.#creation = fleet.internals.createHere(String(about.name), { ...about.options, [fleet.mark]: roomId });
+    await within(Promise.race([this.#created.promise, this.#creation]), STEP_MAX_MS);
+    if (!this.match) throw new Error("onCreate does not end");
+    const { activity, shape, hasHooks } = this.match;
+    shape.match(about.shape);
+    if (hasHooks || !about.family) return;
+    // Such a call would write to the room after the restore.
+    const isLoaded = () => !workOf(this.match) || activity.sleeps().some((ms) => ms > NAP_MS);
+    if (!(await until(isLoaded, LOADING_MS))) throw new Error(`onCreate has started ${workOf(this.match)?.title}, which does not end. ${SPLIT}`);
+    activity.abandonSleeps();
+  }
+
+  /** Holds the creation of the room, behind its `onCreate`, until it may open. @param {Match} match */
+  host(match) {
+    this.match = match;
+    match.room.roomId = this.roomId;
+    match.activity.pause();
+    match.activity.onError = (error) => this.#admitted.reject(error);
+    this.#created.resolve();
+    return this.#admitted.promise;
+  }
+
+  /** @param {Buffer} bytes @param {boolean} [isPlanned] whether clients know nothing newer than the save */
+  async restore(bytes, isPlanned) {
+    const saved = unpack((this.#bytes = bytes));
+    if (!saved) throw new Error("its save cannot be read");
+    this.#saved = { ...saved, isPlanned: isPlanned ?? saved.isPlanned };
+    if (isPlanned) this.match.activity.inbox.clear();
+    const restored = Promise.race([restore(this.match, this.#saved), this.#creation]).then(() => true);
+    if (!(await within(restored, STEP_MAX_MS))) throw new Error("onRestoreRoom does not end");
+  }
+
+  /** Claims the room from an owner that has just released it, and opens it. */
+  async claim() {
+    const claim = await this.fleet.node.claim(PREFIX + this.roomId);
+    if (!claim) throw new Error(BUSY);
+    try {
+      if (!this.#bytes || !claim.saved?.equals(this.#bytes)) throw new Error(BUSY);
+      await this.open(claim);
+    } catch (error) {
+      await this.fleet.release(claim, undefined);
+      throw error;
+    }
+  }
+
+  /** Lists the room, and lets players and calls in. @param {import("../../index.js").Claim} claim @param {number} [failures] for a room that had no owner */
+  async open(claim, failures) {
+    const { match, fleet } = this;
+    if (match.stage !== "restoring") throw new Error("it has ended while it was restored");
+    match.own(claim);
+    match.saver.failures = failures ?? 0;
+    // Before any client hears an id, the next successor must know how far they go.
+    if (failures !== undefined) await match.saver.write();
+    match.calls.expectRepeats();
+    match.containErrors();
+    this.#admitted.resolve();
+    await this.#creation;
+    if (!match.isOpen) throw new Error("another process has listed it");
+    this.isOpen = true;
+    fleet.arrivals.delete(this.roomId);
+    fleet.internals.countPlayers(this.#saved.seats.players.length);
+    match.activity.guard(() => catchUp(fleet.internals.core, match.room, this.#saved.isPlanned));
+  }
+
+  /** Lets the room play when its players are back. @param {import("./inbox.cjs").Tail} [tail] */
+  finish(tail) {
+    const { match } = this;
+    if (tail) match.activity.inbox.prepend(tail);
+    if (this.#isFinished) return;
+    this.#isFinished = true;
+    until(() => match.seats.standIns.absent.size === 0, RETURN_MS).then(() => match.isEnding || match.activity.resume());
+  }
+
+  /** Removes the copy, unless it is open. */
+  async close() {
+    if (this.isOpen) return this.finish();
+    const { fleet, match, roomId } = this;
+    this.#admitted.reject(Object.assign(new Error(`the room ${roomId} does not move here`), { stack: "" }));
+    // An `onCreate` that is still running fails when it ends.
+    if (match) await this.#creation?.catch(() => {});
+    if (match) await until(() => match.stage !== "playing", RETURN_MS);
+    if (fleet.arrivals.get(roomId) === this) fleet.arrivals.delete(roomId);
+  }
+}
+
+module.exports = { Arrival, BUSY };

@@ -1,0 +1,195 @@
+// One attempt to hand a room to its next owner.
+//
+//   the room plays      the successor runs `onCreate`
+//   the room is paused  the successor restores the last save; the claim passes; the successor lists the room
+//   players reconnect   the successor gets the messages that came since the save
+//
+// Invariant: no player is disconnected before the successor has the whole room. After any earlier failure, the room goes on here.
+"use strict";
+
+const { Arrival, BUSY } = require("./arrival.cjs");
+const { isMatching } = require("./built-in.cjs");
+const { PREFIX, pack } = require("./saves.cjs");
+const { YOUNG_MS } = require("./seats.cjs");
+const { Obstacle, SHORT_MS, SPLIT, capture, workOf } = require("./snapshot.cjs");
+const { MAY_RECONNECT } = require("./stand-ins.cjs");
+const { signal, until } = require("./wait.cjs");
+
+/** How long a hand-over waits for joins, leaves and async calls to end. */
+const SETTLE_MS = 3_000;
+/** How long it waits for the last messages of a player. */
+const CLOSE_MS = 500;
+const CLOSED = 3;
+
+/** @typedef {import("./match.cjs").Match} Match */
+
+class Departure {
+  #thaw = signal();
+  #hasPaused = false;
+
+  /** @param {Match} match */
+  constructor(match) {
+    this.match = match;
+    this.fleet = match.fleet;
+  }
+
+  /** @param {() => Promise<void>} move */
+  async #attempt(move) {
+    const { match, fleet } = this;
+    if (match.isAboutToMove) throw new Error(BUSY);
+    // This throws for a room that cannot move, before it troubles new players or another process.
+    if (!match.hasHooks || match.saver.error) capture(match);
+    match.isAboutToMove = true;
+    try {
+      await this.#settle();
+      await fleet.turn(match.room.clients.length);
+      await move();
+    } finally {
+      this.#unfreeze();
+      if (this.#hasPaused && (!match.isEnding || match.internals.isDisposing(match.room))) match.activity.resume();
+    }
+  }
+
+  /** Lets the calls and connections go on that have waited for the outcome. */
+  #unfreeze() {
+    [this.match.isAboutToMove, this.match.frozen] = [false, undefined];
+    this.#thaw.resolve();
+  }
+
+  get #isBusy() {
+    const { room, internals, seats, leaving } = this.match;
+    return internals.isJoining(room) || seats.isChanging || [...leaving.keys()].some((client) => !seats.isKept(client));
+  }
+
+  /** Waits until each player would follow, and until nothing is half done. */
+  async #settle() {
+    const { match, fleet } = this;
+    const isOver = () => fleet.hasCrashed || !match.isOpen || match.isEnding;
+    const wait = (/** @type {() => boolean} */ isReady, /** @type {number} */ ms) => until(() => isOver() || isReady(), Math.min(ms, fleet.deadline - performance.now() - SHORT_MS), 25);
+    await wait(() => !this.#isBusy && !match.activity.isPaused && (workOf(match)?.ms ?? 0) < SHORT_MS && !isMatching(match.internals.core, match.room), SETTLE_MS);
+    await wait(() => performance.now() - match.joinedAt >= YOUNG_MS, 2 * YOUNG_MS);
+    if (!match.isOpen || match.isEnding || match.activity.isPaused) throw new Error(BUSY);
+    if ((workOf(match)?.ms ?? 0) >= SHORT_MS) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
+  }
+
+  /** Pauses the room, and returns its last save. @param {boolean} [isOnlyState] */
+  async #freeze(isOnlyState) {
+    const { match } = this;
+    const { room, activity } = match;
+    activity.pause();
+    this.fleet.listings.announcePause(room.roomId);
+    this.#hasPaused = true;
+    await until(() => !this.#isBusy && !workOf(match), SHORT_MS, 5);
+    if (workOf(match)) throw new Obstacle(`${workOf(match)?.title} is still running. ${SPLIT}`);
+    if (!match.isOpen || match.isEnding) throw new Error(BUSY);
+    room.broadcastPatch();
+    const saved = capture(match, isOnlyState);
+    [match.frozen, match.isDisturbed] = [this.#thaw.promise, false];
+    return saved;
+  }
+
+  #checkUndisturbed() {
+    if (this.match.isEnding) throw new Error(BUSY);
+    if (this.match.isDisturbed) throw new Error("code outside the room calls it while it is paused. Call it with matchMaker.remoteRoomCall");
+  }
+
+  /** Sends the players off, and returns what they have sent until they heard of it. */
+  async #disconnect() {
+    const { room, seats, activity } = this.match;
+    const sockets = [...room.clients].filter((client) => !seats.standIns.waitingFor(client.reconnectionToken)).map((client) => client.ref);
+    for (const socket of sockets) socket.close(MAY_RECONNECT);
+    await until(() => sockets.every((socket) => socket.readyState === CLOSED), CLOSE_MS, 5);
+    return activity.inbox.tail();
+  }
+
+  get #about() {
+    const { room, options, family, shape } = this.match;
+    return { name: room.roomName, options, family, shape: shape.description };
+  }
+
+  /** Moves the room to another process. Throws if it stays. @param {import("./dialogue.cjs").RemoteArrival} heir */
+  to(heir) {
+    const { match } = this;
+    const move = async () => {
+      await heir.ask("create", match.room.roomId, this.#about);
+      const bytes = pack(match.family, { ...(await this.#freeze()), heir: heir.processId });
+      await heir.ask("restore", bytes, true);
+      this.#checkUndisturbed();
+      try {
+        await match.claim?.release(bytes);
+        await heir.ask("claim");
+      } catch (error) {
+        if (await this.#reclaim(bytes)) throw error;
+      }
+      match.isHandedOver = true;
+      const tail = await this.#disconnect();
+      const finished = heir.ask("finish", tail).catch(() => this.fleet.listings.remove(match.room.roomId).catch(() => {}));
+      match.stop({ isListed: true });
+      this.#unfreeze();
+      await this.fleet.track(finished);
+    };
+    return this.#attempt(move).finally(() => heir.close());
+  }
+
+  /** Returns whether the room is this process' again, or still. @param {Buffer} bytes the save with which it was released */
+  async #reclaim(bytes) {
+    const { match, fleet } = this;
+    if (await match.isOwner().catch(() => false)) return true;
+    const claim = await fleet.node.claim(PREFIX + match.room.roomId).catch(() => null);
+    if (claim?.saved?.equals(bytes)) {
+      match.own(claim);
+      await fleet.listings.replace(match.internals.listing(match.room)).catch(() => {});
+      return true;
+    }
+    if (claim) await fleet.release(claim, undefined);
+    return false;
+  }
+
+  /** Moves the room into a new object in this process, and returns its match. @param {(copy: Match) => void} [check] throws to keep the room */
+  async inPlace(check) {
+    const { match, fleet } = this;
+    const { roomId } = match.room;
+    const heir = new Arrival(fleet);
+    // Both copies use the same maps of modules.
+    let register = () => {};
+    await this.#attempt(async () => {
+      const bytes = pack(match.family, await this.#freeze());
+      register = match.contents.keepEntries();
+      await heir.create(roomId, this.#about);
+      await heir.restore(bytes, true);
+      check?.(heir.match);
+      this.#checkUndisturbed();
+      match.isHandedOver = true;
+      const [claim, tail] = [/** @type {import("../../index.js").Claim} */ (match.claim), await this.#disconnect()];
+      const opened = match.stop({ isListed: true, hasLocalTwin: true }).then(() => heir.open(claim));
+      await fleet.listings.holdCalls(roomId, opened).catch((error) => fleet.release(claim, bytes).then(() => Promise.reject(error)));
+      heir.finish(tail);
+    }).finally(() => {
+      if (!match.isHandedOver) register();
+      return heir.close();
+    });
+    return heir.match;
+  }
+
+  /** Leaves the room in the cluster, for a process that starts later or runs release 0.3. @param {boolean} isForOlder */
+  release(isForOlder) {
+    const { match, fleet } = this;
+    const checkOlder = () => {
+      if (isForOlder && !((match.hasHooks || match.contents.isOnlyState()) && match.markFor(capture(match, true)) === match.kind)) {
+        throw new Obstacle("the other processes run quorate 0.3, which would restore only a part of it");
+      }
+    };
+    return this.#attempt(async () => {
+      checkOlder();
+      // A save that works shows that the last one will. Until then the room can still stay.
+      if (!(await match.saver.save())) throw match.saver.error ?? new Error(BUSY);
+      const saved = await this.#freeze(isForOlder || undefined);
+      checkOlder();
+      const bytes = pack(match.markFor(saved), { ...saved, isPlanned: !fleet.hasCrashed });
+      match.isHandedOver = true;
+      await fleet.track(match.stop().then(() => fleet.release(/** @type {any} */ (match.claim), bytes)));
+    });
+  }
+}
+
+module.exports = { Departure };

@@ -1,0 +1,60 @@
+// The players that reach this process' rooms through another process. When that one ends, they reconnect through a third,
+// and keep their place in the room meanwhile, whether or not the game allows reconnections.
+"use strict";
+
+const { StandIns } = require("./stand-ins.cjs");
+const { sleep, until } = require("./wait.cjs");
+
+const CHANNEL = "colyseus:detours:";
+const LOOK_MS = 25;
+/** The time between two players, and for all of them. */
+const [PACE_MS, PACED_MAX_MS] = [10, 1_000];
+const WAIT_MAX_MS = 15_000;
+
+/** @typedef {import("node:stream").Duplex & { peer?: string }} Stream */
+
+class Detours {
+  /** Each with the time from which its client would reconnect. @type {Map<Stream, { roomId: string, sessionId: string, from: number }>} */
+  #streams = new Map();
+
+  /** @param {import("./fleet.cjs").Fleet} fleet */
+  constructor(fleet) {
+    this.fleet = fleet;
+  }
+
+  async listen() {
+    return this.fleet.node.respond(CHANNEL + (await this.fleet.id), (node) => {
+      const streams = [...this.#streams.keys()].filter(({ peer }) => peer === node);
+      const paceMs = Math.min(PACE_MS, PACED_MAX_MS / streams.length);
+      streams.forEach((stream, at) => sleep(at * paceMs).then(() => until(() => stream.destroyed || this.#reroute(stream, true), WAIT_MAX_MS, LOOK_MS)));
+      return "";
+    });
+  }
+
+  /** Asks a node to reroute the players that this one forwards to it. Returns false if it cannot. @param {string} node */
+  async ask(node) {
+    return this.fleet.node.request(CHANNEL + node, await this.fleet.id).then(() => true, () => false);
+  }
+
+  /** @param {Stream} stream @param {{ roomId: string, sessionId: string, from: number }} player */
+  add(stream, player) {
+    if (stream.destroyed) return;
+    this.#streams.set(stream, player);
+    stream.once("close", () => this.#streams.delete(stream));
+    // A stream that is reset has lost its forwarder, not its player. A room that holds seats deals with that by itself.
+    stream.prependOnceListener("error", (/** @type {any} */ { code }) => code === "ECONNRESET" && !this.fleet.matches.get(player.roomId)?.plan.holdsSeats && this.#reroute(stream, false));
+  }
+
+  /** Returns false if the player cannot be rerouted now. @param {Stream} stream @param {boolean} isReachable */
+  #reroute(stream, isReachable) {
+    const { internals, matchMaker, matches } = this.fleet;
+    const player = this.#streams.get(stream);
+    if (!player || player.from > performance.now() || matches.get(player.roomId)?.frozen) return false;
+    const room = matchMaker.getLocalRoomById(player.roomId);
+    const client = internals.clientOn(room, player.sessionId, stream);
+    if (client) StandIns.of(internals, room).reroute(client, isReachable);
+    return client !== undefined;
+  }
+}
+
+module.exports = { Detours };

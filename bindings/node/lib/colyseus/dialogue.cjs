@@ -1,0 +1,73 @@
+// Lets the owner of a room take the steps of an `Arrival` in another process, over one byte stream.
+// Each frame is a length of 4 bytes and a value in V8's format: the arguments of the next step, or the text of an error or null.
+// Invariant: when the stream ends, a copy that is not open yet is removed, and one that is open plays.
+"use strict";
+
+const { deserialize, serialize } = require("node:v8");
+const { Arrival, BUSY } = require("./arrival.cjs");
+const { frame, readFrame } = require("./frames.cjs");
+const { within } = require("./wait.cjs");
+const { messageOf } = require("./warn.cjs");
+
+const SERVICE = "colyseus-moves";
+const FRAME_MAX = 64 * 1024 * 1024;
+/** How long each step may take. The room is paused from the second on. */
+const STEPS_MS = { create: 10_000, restore: 5_000, claim: 5_000, finish: 2_000 };
+const IDLE_MAX_MS = 12_000;
+
+/** @typedef {import("node:stream").Duplex} Duplex */
+
+/** An `Arrival` in another process. */
+class RemoteArrival {
+  /** @type {Duplex | undefined} */
+  #stream;
+
+  /** @param {import("./fleet.cjs").Fleet} fleet @param {string} processId @param {string} node */
+  constructor(fleet, processId, node) {
+    this.fleet = fleet;
+    this.processId = processId;
+    this.node = node;
+  }
+
+  /** @param {keyof STEPS_MS} step @param {unknown[]} words */
+  async ask(step, ...words) {
+    const exchange = async () => {
+      this.#stream ??= (await this.fleet.node.connect(this.node, SERVICE)).on("error", () => {});
+      this.#stream.write(frame(serialize(words)));
+      return readFrame(this.#stream, FRAME_MAX);
+    };
+    const ms = Math.min(STEPS_MS[step], Math.max(STEPS_MS.finish / 2, this.fleet.deadline - performance.now()));
+    const answer = await within(exchange().catch(() => null), ms);
+    if (answer === undefined) throw new Error(`the next process did not ${step} it in time`);
+    const error = answer ? deserialize(answer) : BUSY;
+    if (error !== null) throw new Error(error);
+  }
+
+  close() {
+    this.#stream?.destroy();
+  }
+}
+
+/** @param {import("./fleet.cjs").Fleet} fleet @param {Duplex} stream */
+async function answer(fleet, stream) {
+  const arrival = new Arrival(fleet);
+  try {
+    for (const step of /** @type {Array<keyof STEPS_MS>} */ (Object.keys(STEPS_MS))) {
+      const bytes = await within(readFrame(stream, FRAME_MAX), arrival.isOpen ? STEPS_MS.finish : IDLE_MAX_MS);
+      if (!bytes) break;
+      const words = deserialize(bytes);
+      if (step === "create" && fleet.matches.has(words[0])) throw new Error(BUSY);
+      await Reflect.apply(arrival[step], arrival, words);
+      stream.write(frame(serialize(null)));
+    }
+  } catch (error) {
+    stream.write(frame(serialize(messageOf(error))));
+  }
+  stream.end().resume();
+  await arrival.close();
+}
+
+/** @param {import("./fleet.cjs").Fleet} fleet */
+const acceptArrivals = (fleet) => fleet.node.listen(SERVICE, (stream) => fleet.track(answer(fleet, stream.on("error", () => {}))));
+
+module.exports = { RemoteArrival, acceptArrivals };

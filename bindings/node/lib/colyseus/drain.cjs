@@ -1,0 +1,77 @@
+// What becomes of a room when its process leaves: it moves as soon as it can, and else ends at the deadline.
+"use strict";
+
+const { BUSY } = require("./arrival.cjs");
+const { Departure } = require("./departure.cjs");
+const { RemoteArrival } = require("./dialogue.cjs");
+const { line } = require("./line.cjs");
+const { Obstacle } = require("./snapshot.cjs");
+const { sleep, until, within } = require("./wait.cjs");
+const { messageOf, warn } = require("./warn.cjs");
+
+const SERVER_SHUTDOWN = 4001;
+const RETRY_MS = 250;
+/** Each refusal costs that process an `onCreate`, so the time until it is asked again doubles. */
+const [REFUSED_MS, REFUSED_MAX_MS] = [1_000, 60_000];
+/** What keeps a room is often gone soon, as a timer is. After this time, the game hears that the room stays. */
+const PATIENCE_MS = 3_000;
+
+/** @typedef {import("./match.cjs").Match} Match */
+/** @typedef {Map<string, { count: number, until: number }>} Refusals */
+
+/** Tries once to move a room, and returns whether any process may be able to take it. @param {Match} match @param {Refusals} refusals */
+async function tryToMove(match, refusals) {
+  const { fleet, room } = match;
+  const others = await within(fleet.others().catch(() => undefined), fleet.deadline - performance.now());
+  if (!others) return true;
+  const heirs = line(others, match.family, room.roomId);
+  const heir = heirs.find((id) => (refusals.get(id)?.until ?? 0) <= performance.now());
+  const hasOlder = line(others, match.kind, room.roomId).some((id) => !heirs.includes(id));
+  try {
+    if (heir) await new Departure(match).to(new RemoteArrival(fleet, heir, String(others.get(heir)?.node)));
+    else if (hasOlder || others.size === 0 || (fleet.hasCrashed && heirs.length === 0)) await new Departure(match).release(hasOlder);
+    else if (heirs.length === 0) match.report("no other process has this type of room with the same 'version' and line of Colyseus");
+  } catch (error) {
+    if (messageOf(error) !== BUSY) match.report(messageOf(error));
+    const count = refusals.get(heir ?? "")?.count ?? 0;
+    const ms = error instanceof Obstacle || messageOf(error) === BUSY ? 2 * RETRY_MS : Math.min(REFUSED_MS * 2 ** count, REFUSED_MAX_MS);
+    if (heir) refusals.set(heir, { count: count + Number(ms >= REFUSED_MS), until: performance.now() + ms });
+  }
+  return heirs.length > 0 || hasOlder || others.size === 0;
+}
+
+/** @param {Match} match @param {(() => unknown) | undefined} onBeforeShutdown */
+async function stay(match, onBeforeShutdown) {
+  const { room, internals } = match;
+  warn(`the room ${room.roomId} ('${room.roomName}') finishes here, unless it can move later`);
+  const wasLocked = internals.isLockedByGame(room);
+  const locked = room.lock();
+  match.isLockedToStay = !wasLocked;
+  await locked;
+  await onBeforeShutdown?.();
+}
+
+/** @param {Match} match @param {(() => unknown) | undefined} onBeforeShutdown the game's own, for a room that has to stay */
+async function drain(match, onBeforeShutdown) {
+  const { fleet } = match;
+  if (!fleet.hasCluster) return void (await (onBeforeShutdown ?? (() => match.room.disconnect(SERVER_SHUTDOWN)))());
+  fleet.allowTimeToMove();
+  /** @type {Refusals} */
+  const refusals = new Map();
+  const isHere = () => match.stage === "playing" && !match.isEnding;
+  let [blockedAt, hasStayed] = [Infinity, false];
+  // A game that was told of the shutdown ends its match, and that must not move with it.
+  for (; isHere() && performance.now() < fleet.deadline && !(hasStayed && onBeforeShutdown); await sleep(RETRY_MS)) {
+    const hasTaker = await tryToMove(match, refusals);
+    if (match.obstacle) blockedAt = Math.min(blockedAt, performance.now());
+    if (!isHere()) return;
+    if (hasStayed || !match.obstacle || (hasTaker && !fleet.hasCrashed && performance.now() - blockedAt < PATIENCE_MS)) continue;
+    hasStayed = true;
+    stay(match, onBeforeShutdown).catch((error) => warn(`onBeforeShutdown of the room ${match.room.roomId} has thrown: ${messageOf(error)}`));
+    if (fleet.hasCrashed && !onBeforeShutdown) break;
+  }
+  if (onBeforeShutdown) await until(() => !isHere(), fleet.deadline - performance.now(), RETRY_MS);
+  if (isHere()) await match.end(SERVER_SHUTDOWN, "it could not move before its process ends. 'drainSeconds' gives it more time");
+}
+
+module.exports = { drain };

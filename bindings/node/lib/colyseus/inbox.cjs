@@ -1,0 +1,111 @@
+// The messages that reach a room while it is paused. They are handled in order when it resumes, here or in its next process.
+// Invariant: a player that sends more than the limit is disconnected, and other lost messages are warned of.
+"use strict";
+
+const { warnOnce } = require("./warn.cjs");
+
+/** For each player. A message counts with `OVERHEAD` bytes more. */
+const [BYTES_MAX, OVERHEAD] = [1024 * 1024, 100];
+const EVENTS_MAX = 100_000;
+const CODE_MASK = 31;
+
+/** @typedef {import("./tasks.cjs").Task} Task */
+/** @typedef {{ client?: any, bytes?: Buffer, task?: Task, words?: any[], run?: () => void }} Held */
+/** @typedef {{ messages: Array<[string, Buffer]>, published: Array<[string, string]> }} Tail What the former owner got after its last save. */
+
+class Inbox {
+  /** @type {Held[]} */
+  #held = [];
+  /** @type {Map<unknown, number>} */
+  #sizes = new Map();
+  /** @type {(client: any, bytes: Buffer) => void} */
+  #handle = () => {};
+
+  /** @param {import("./activity.cjs").Activity} activity */
+  constructor(activity) {
+    this.activity = activity;
+  }
+
+  /** @param {any} room */
+  watch(room) {
+    const { activity } = this;
+    const { JOIN_ROOM, PING } = activity.internals.core.Protocol;
+    this.#handle = activity.internals.divertMessages(room, (client, bytes) => {
+      if (!activity.isPaused || bytes[0] === JOIN_ROOM || bytes[0] === PING) return activity.guard(() => this.#handle(client, bytes));
+      const size = (this.#sizes.get(client.sessionId) ?? 0) + bytes.length + OVERHEAD;
+      this.#sizes.set(client.sessionId, size);
+      if (size > BYTES_MAX) client.ref.terminate();
+      else this.#held.push({ client, bytes: Buffer.from(bytes) });
+    });
+  }
+
+  /** @param {Task} task @param {any[]} words */
+  holdEvent(task, words) {
+    if (this.#held.length < EVENTS_MAX) this.#held.push({ task, words });
+    else warnOnce(`a room '${this.activity.room.roomName}' got more than ${EVENTS_MAX} messages while it moved, and has lost the rest`);
+  }
+
+  /** Runs something behind the messages that wait. @param {() => void} run */
+  holdCall(run) {
+    this.#held.push({ run });
+  }
+
+  /** Forgets what came before the save from which the room is restored. */
+  clear() {
+    this.#held = [];
+  }
+
+  release() {
+    const { activity } = this;
+    const { room } = activity;
+    const limit = room.maxMessagesPerSecond;
+    // The players did not send these all at once.
+    room.maxMessagesPerSecond = Infinity;
+    this.#sizes.clear();
+    for (const { client, bytes, task, words = [], run } of this.#held.splice(0)) {
+      try {
+        if (bytes) this.#handle(client, bytes);
+        else if (task?.isActive) task.call(words);
+        else run?.();
+      } catch (error) {
+        if (!activity.contain(error)) Promise.reject(error);
+      }
+      if (client) activity.internals.forgetRate(client);
+    }
+    if (room.maxMessagesPerSecond === Infinity) room.maxMessagesPerSecond = limit;
+  }
+
+  /** Returns each published message once, however many subscriptions have got it. @returns {Tail["published"]} */
+  #published() {
+    const first = new Map();
+    return this.#held.flatMap(({ task, words }) => {
+      if (task?.type !== "subscription" || !task.isActive) return [];
+      const [topic] = task.settings;
+      if (!first.has(topic)) first.set(topic, task);
+      return first.get(topic) === task ? [/** @type {[string, string]} */ ([topic, JSON.stringify(words?.[0])])] : [];
+    });
+  }
+
+  /** Requests and inputs are left out: a client gives them up when its connection closes. @returns {Tail} */
+  tail() {
+    const { ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM } = this.activity.internals.core.Protocol;
+    const sent = this.#held.filter(({ bytes }) => bytes && [ROOM_DATA, ROOM_DATA_BYTES, LEAVE_ROOM].includes(bytes[0] & CODE_MASK));
+    return { messages: sent.map(({ client, bytes }) => [client.sessionId, /** @type {Buffer} */ (bytes)]), published: this.#published() };
+  }
+
+  /** Puts the messages of the former owner first. @param {Tail} tail */
+  prepend({ messages, published }) {
+    const { activity } = this;
+    // For a moment, both processes were subscribed.
+    const twice = new Map();
+    for (const message of this.#published()) twice.set(String(message), (twice.get(String(message)) ?? 0) + 1);
+    const missed = [...published].reverse().filter((message) => twice.set(String(message), (twice.get(String(message)) ?? 0) - 1).get(String(message)) < 0).reverse();
+    const subscriptions = activity.active().filter(({ type }) => type === "subscription");
+    const events = missed.flatMap(([topic, json]) => subscriptions.filter(({ settings }) => settings[0] === topic).map((task) => ({ task, words: [JSON.parse(json)] })));
+    const sent = messages.map(([sessionId, bytes]) => ({ client: activity.room.clients.getById(sessionId), bytes })).filter(({ client }) => client);
+    this.#held = [...events, ...sent, ...this.#held];
+    if (!activity.isPaused) this.release();
+  }
+}
+
+module.exports = { Inbox };

@@ -1,0 +1,154 @@
+// Keeps the matchmaker from noticing a move. A successor replaces the room's listing in one write. After a crash the listing is gone,
+// so searches and calls for the room wait until it is back.
+// Invariant: a former owner neither removes nor replaces the listing of a later one.
+"use strict";
+
+const { prolongNextTimeout, scopes } = require("./ambient.cjs");
+const { PREFIX } = require("./saves.cjs");
+const { until, within } = require("./wait.cjs");
+
+const ROOMS = "roomcaches";
+const WAIT_MAX_MS = 5_000;
+/** The channel on which a process names each room that it pauses, and how long calls to that room then do not time out. */
+const [PAUSES, PAUSE_MAX_MS] = ["colyseus:pauses", 8_000];
+const LOOK_MS = 25;
+
+/** @typedef {import("./saves.cjs").Saved} Saved */
+/** @typedef {{ saved?: Promise<Saved | undefined>, wait: () => Promise<unknown> }} Gap */
+
+class Listings {
+  /** The rooms that may be between owners. @type {Map<string, Gap>} */
+  #gaps = new Map();
+  /** The rooms that have begun to move lately. @type {Map<string, NodeJS.Timeout>} */
+  #moving = new Map();
+  /** @type {WeakMap<object, { now: Promise<boolean>, next?: Promise<boolean> }>} */
+  #writes = new WeakMap();
+
+  /** @param {import("./fleet.cjs").Fleet} fleet @param {any} driver @param {any} presence */
+  constructor(fleet, driver, presence) {
+    this.fleet = fleet;
+    this.driver = driver;
+    /** Finds a listing without waiting. @type {(conditions: any, sort?: object) => Promise<any>} */
+    this.find = driver.findOne.bind(driver);
+    this.#guardWrites();
+    this.#guardCalls(presence);
+    driver.findOne = async (/** @type {any} */ conditions = {}, /** @type {object} */ sort) => {
+      const row = await this.find(conditions, sort);
+      // A room that is being restored must not wait for itself.
+      if (row || fleet.arrivals.has(scopes.getStore()?.activity.room?.roomId)) return row;
+      return (await this.#awaitGaps(conditions)) ? this.find(conditions, sort) : row;
+    };
+  }
+
+  listen() {
+    return this.fleet.node.subscribe(PAUSES, (roomId) => this.#noteMove(String(roomId)));
+  }
+
+  /** Tells all processes that calls to a room will take longer. @param {string} roomId */
+  announcePause(roomId) {
+    this.fleet.node.send(PAUSES, roomId).catch(() => {});
+  }
+
+  /** @param {string} roomId */
+  #noteMove(roomId) {
+    clearTimeout(this.#moving.get(roomId));
+    this.#moving.set(roomId, setTimeout(() => this.#moving.delete(roomId), PAUSE_MAX_MS).unref());
+  }
+
+  #guardWrites() {
+    const { driver, fleet } = this;
+    const [remove, insert, persist] = [driver.remove, driver.insert, driver.persist].map((method) => method.bind(driver));
+    // Colyseus removes a listing by its id alone, which may by now be that of a successor.
+    driver.remove = (/** @type {string} */ roomId) => (fleet.matches.has(roomId) ? this.remove(roomId) : remove(roomId));
+    const guarded = (/** @type {Function} */ write) => async (/** @type {any} */ row, /** @type {boolean} */ isNew) => {
+      if (fleet.singletons.isSurplus(row.roomId)) return true;
+      return fleet.arrivals.has(row.roomId) && (isNew || write === insert) ? this.replace(row) : write(row, isNew);
+    };
+    driver.insert = guarded(insert);
+    driver.persist = guarded((/** @type {any} */ row, /** @type {boolean} */ isNew) => (fleet.matches.has(row.roomId) ? this.#inTurn(row, persist) : persist(row, isNew)));
+  }
+
+  /**
+   * Writes a listing once for all changes that came during the last write. The calls that a move has held arrive together,
+   * and a write for each would make the last ones time out.
+   *
+   * @param {any} row @param {(row: object) => Promise<boolean>} write
+   * @returns {Promise<boolean>}
+   */
+  #inTurn(row, write) {
+    const turn = this.#writes.get(row);
+    if (turn) {
+      // The listing of a room that has ended must not come back.
+      const isLive = () => this.fleet.matches.has(row.roomId) && !this.fleet.internals.isDisposing(this.fleet.matches.get(row.roomId)?.room);
+      return (turn.next ??= turn.now.catch(() => {}).then(() => isLive() && this.#inTurn(row, write)));
+    }
+    const now = write(row).finally(() => this.#writes.delete(row));
+    this.#writes.set(row, { now });
+    return now;
+  }
+
+  /** @param {any} presence */
+  #guardCalls(presence) {
+    const [subscribe, publish] = [presence.subscribe, presence.publish].map((method) => method.bind(presence));
+    const roomOf = (/** @type {unknown} */ topic) => (typeof topic === "string" && topic[0] === "$" ? topic.slice(1) : "");
+    presence.subscribe = (/** @type {string} */ topic, /** @type {any} */ handle) => {
+      const calls = this.fleet.matches.get(roomOf(topic))?.calls;
+      return subscribe(topic, calls && !("listener" in handle) ? (/** @type {unknown} */ message) => calls.receive(message, handle) : handle);
+    };
+    presence.publish = (/** @type {string} */ topic, /** @type {unknown} */ message) => {
+      const gap = this.#gaps.get(roomOf(topic));
+      const end = roomOf(topic) && performance.now() + PAUSE_MAX_MS;
+      if (end) prolongNextTimeout(() => this.#moving.has(roomOf(topic)) && performance.now() < end);
+      return gap ? gap.wait().then(() => publish(topic, message)) : publish(topic, message);
+    };
+  }
+
+  /** Writes a listing over that of the former owner. Returns false if this process has lost the room meanwhile. @param {any} row */
+  async replace(row) {
+    // No removal may be made again after an outage: by then the row is the new one.
+    this.driver.handle.books.forget(`room ${row.roomId}`);
+    if (!(await this.fleet.matches.get(row.roomId)?.isOwner())) return false;
+    await this.fleet.node.bound.hset(ROOMS, row.roomId, JSON.stringify(row));
+    return true;
+  }
+
+  /** Removes the listing of a room if it is that of this process. @param {string} roomId @returns {Promise<boolean>} */
+  remove(roomId) {
+    const { handle } = this.driver;
+    return handle.books.keep(`room ${roomId}`, handle.drive("removeOf", roomId, this.fleet.matchMaker.processId), false, () => this.remove(roomId));
+  }
+
+  /** Makes calls to a room wait for a promise, and returns that. @param {string} roomId @param {Promise<unknown>} opened */
+  holdCalls(roomId, opened) {
+    const done = opened.catch(() => {}).then(() => this.#gaps.delete(roomId));
+    this.#gaps.set(roomId, { wait: () => done });
+    return opened;
+  }
+
+  /** Notes that a room has lost its owner. The cluster is asked about it only if somebody looks for it. @param {string} roomId @param {Promise<Saved | undefined>} reading */
+  expect(roomId, reading) {
+    const { fleet } = this;
+    const end = performance.now() + WAIT_MAX_MS;
+    const saved = reading.then(async (one) => ((await fleet.vacancies.canBeRestored(one)) ? one : undefined)).catch(() => undefined);
+    // Colyseus 0.18 lists a room before it listens for calls.
+    const isBack = async () => ((await this.find({ roomId })) ? (await fleet.node.channels(`$${roomId}`)).length > 0 : !(await fleet.node.saved(PREFIX + roomId)));
+    /** @type {Promise<unknown> | undefined} */
+    let waiting;
+    const wait = () => (waiting ??= within(saved.then((one) => one && until(isBack, end - performance.now(), LOOK_MS)), WAIT_MAX_MS).catch(() => {}));
+    const gap = { saved, wait };
+    this.#noteMove(roomId);
+    this.#gaps.set(roomId, gap);
+    setTimeout(() => this.#gaps.get(roomId) === gap && this.#gaps.delete(roomId), WAIT_MAX_MS).unref();
+  }
+
+  /** Waits for the rooms that a search may have missed. Returns whether there were any. @param {{ roomId?: string, name?: string }} conditions */
+  async #awaitGaps({ roomId, name }) {
+    const waits = [...this.#gaps].filter(([id]) => (roomId ?? id) === id).map(async ([, gap]) => {
+      const saved = await gap.saved;
+      if (roomId !== undefined || (saved && saved.name === name && !saved.isLocked && saved.seats.players.length < saved.maxClients)) await gap.wait();
+    });
+    return (await Promise.all(waits)).length > 0;
+  }
+}
+
+module.exports = { Listings };

@@ -1,0 +1,66 @@
+// Splits a state or patch that this process has just encoded into its operations. It reads no bytes from clients.
+"use strict";
+
+const [SWITCH_TO_STRUCTURE, TYPE_ID] = [255, 213];
+const [ADD, DELETE, CLEAR, REVERSE, DELETE_BY_ID] = [128, 64, 10, 15, 33];
+const INDEX_MASK = 63;
+
+/**
+ * @typedef {object} Operation
+ * @property {Uint8Array} bytes all of it but the id of a subclass
+ * @property {number} [field] the index of the field, in a schema object
+ * @property {number} [child] the id of the object that it sets
+ * @property {number} [subclass] the id of that object's class, if it is not the declared one
+ */
+/** @typedef {{ id: number, ref: any, operations: Operation[] }} Section */
+/** @typedef {import("./trees.cjs").Trees} Trees */
+
+/** @param {Trees} trees @param {any} ref @param {Uint8Array} bytes @param {{ offset: number }} it @returns {Operation} */
+function readOperation(trees, ref, bytes, it) {
+  const { decode, Schema, MapSchema } = trees.schema;
+  const start = it.offset;
+  let code = bytes[it.offset++];
+  let field, type, child;
+  if (ref instanceof Schema) {
+    [field, code] = [code & INDEX_MASK, code & ~INDEX_MASK];
+    type = trees.fieldsOf(ref.constructor)[field].type;
+  } else if (code !== CLEAR && code !== REVERSE) {
+    decode.number(bytes, it);
+    if (code & ADD && ref instanceof MapSchema) decode.string(bytes, it);
+    type = trees.elementTypeOf(ref);
+  }
+  if (type && code !== DELETE && code !== DELETE_BY_ID) {
+    const primitive = type.quantized?.wire ?? type;
+    if (typeof primitive === "string") decode[primitive](bytes, it);
+    else child = decode.number(bytes, it);
+  }
+  const operation = { bytes: bytes.subarray(start, it.offset), field, child };
+  if (typeof type !== "function" || !(code & ADD) || bytes[it.offset] !== TYPE_ID) return operation;
+  it.offset++;
+  return { ...operation, subclass: decode.number(bytes, it) };
+}
+
+/** @param {Trees} trees @param {any} state @param {Uint8Array} bytes @returns {Section[]} */
+function sectionsOf(trees, state, bytes) {
+  /** @type {Section[]} */
+  const sections = [{ id: 0, ref: state, operations: [] }];
+  for (const it = { offset: 0 }; it.offset < bytes.length; ) {
+    const { ref, operations } = sections[sections.length - 1];
+    if (bytes[it.offset] === SWITCH_TO_STRUCTURE) {
+      it.offset++;
+      const id = trees.schema.decode.number(bytes, it);
+      sections.push({ id, ref: trees.all(state)[id]?.ref, operations: [] });
+    } else if (ref) {
+      operations.push(readOperation(trees, ref, bytes, it));
+    } else {
+      // A client skips an object that is gone in the same way.
+      it.offset++;
+    }
+  }
+  return sections.filter(({ operations }) => operations.length > 0);
+}
+
+/** Returns the ids of the objects that a client gets with a whole state. @param {Trees} trees @param {any} state @param {Uint8Array} whole */
+const mentionedIds = (trees, state, whole) => new Set([0, ...sectionsOf(trees, state, whole).flatMap(({ operations }) => operations.flatMap(({ child }) => child ?? []))]);
+
+module.exports = { INDEX_MASK, SWITCH_TO_STRUCTURE, TYPE_ID, mentionedIds, sectionsOf };

@@ -1,0 +1,34 @@
+// Finds the `this` of an arrow function that a helper of a room gives to a timer or handler, as in `clock.setTimeout(() => this.next())`.
+// The inspector does not show it. So each method of the game that holds such a call is wrapped, and notes the object that it runs on.
+"use strict";
+
+const { scopes } = require("./ambient.cjs");
+const { textOf, wrapped } = require("./graph/source.cjs");
+
+const STARTS_TASK = /\b(setTimeout|setInterval|setSimulationInterval|set(Fixed)?Timestep|onMessage|subscribe|on|once)\s*\([^]*=>[^]*\bthis\b/;
+
+/** @param {Function} method */
+function noting(method) {
+  const text = textOf(method);
+  /** @this {object} @param {unknown[]} words */
+  function wrapper(...words) {
+    const scope = scopes.getStore();
+    return scope ? scopes.run({ ...scope, receiver: { self: this, text } }, () => method.apply(this, words)) : method.apply(this, words);
+  }
+  wrapped.set(wrapper, method);
+  return Object.defineProperties(wrapper, { name: { value: method.name }, length: { value: method.length } });
+}
+
+/** @param {import("./graph/program.cjs").Program} program @param {Function} Room whose subclasses need no wrapping */
+function watchReceivers(program, Room) {
+  for (const { Class: { prototype }, code, isLibrary } of program.homes.values()) {
+    if (isLibrary || !prototype || code.prototype !== prototype || prototype instanceof Room) continue;
+    for (const [name, { value, writable }] of Object.entries(Object.getOwnPropertyDescriptors(prototype))) {
+      if (name === "constructor" || !writable || typeof value !== "function" || !STARTS_TASK.test(textOf(wrapped.get(value) ?? value))) continue;
+      if (!wrapped.has(value)) prototype[name] = noting(value);
+      program.alias(prototype[name], wrapped.get(prototype[name]));
+    }
+  }
+}
+
+module.exports = { watchReceivers };

@@ -1,0 +1,184 @@
+// How the objects of Colyseus are written to a save and made again: schemas, collections, views, clients, timers and the room.
+// `graph/kinds.cjs` says what a kind is. The host of each writer and reader is the room's `Contents`.
+"use strict";
+
+const { blank, noKeys, numbered } = require("./graph/kinds.cjs");
+const { StandIn } = require("./stand-ins.cjs");
+const { Task, taskOf } = require("./tasks.cjs");
+const { COLLECTIONS } = require("./trees.cjs");
+
+/** @typedef {import("./graph/kinds.cjs").Kind} Kind */
+/** @typedef {import("./trees.cjs").Trees} Trees */
+
+/** @param {{ host: unknown }} user */
+const contentsOf = ({ host }) => /** @type {import("./contents.cjs").Contents} */ (host);
+
+/** An object outside the state gets a new id when it is put back. @param {Trees} trees @param {any} ref @param {{ host: unknown }} writer */
+const idInState = (trees, ref, writer) => (trees.all(contentsOf(writer).self.state)[trees.idOf(ref)]?.ref === ref ? trees.idOf(ref) : undefined);
+
+/** @param {Trees} trees @returns {Kind} */
+function schemaKind(trees) {
+  const Base = trees.schema.Schema;
+  /** @type {WeakMap<object, string[]>} */
+  const cache = new WeakMap();
+  const namesOf = (/** @type {object} */ { constructor }) => {
+    if (!cache.has(constructor)) cache.set(constructor, trees.fieldsOf(constructor).filter((field) => !field.deprecated).map(({ name }) => name));
+    return /** @type {string[]} */ (cache.get(constructor));
+  };
+  /** The first values of the fields that this release has added. @type {WeakMap<object, Array<[string, unknown]>>} */
+  const firsts = new WeakMap();
+  return {
+    name: "schema",
+    Base,
+    test: (value) => value instanceof Base,
+    keys: (ref) => trees.untypedKeys(ref, Base),
+    // The list of names is one object for each class, which the serializer writes once.
+    write: (ref, writer) => [idInState(trees, ref, writer), namesOf(ref), ...namesOf(ref).map((name) => writer.put(ref[name], name))],
+    make: blank(Base),
+    clear(ref, [id, names]) {
+      firsts.set(ref, namesOf(ref).filter((name) => !names.includes(name)).map((name) => [name, ref[name]]));
+      trees.reset(ref, Base);
+      trees.setId(ref, id);
+    },
+    fill(ref, [, names, ...values], reader) {
+      names.forEach((/** @type {string} */ name, /** @type {number} */ at) => (ref[name] = reader.get(values[at])));
+      for (const [name, value] of firsts.get(ref) ?? []) {
+        if (typeof value === "object" && value) contentsOf(reader).whenAttached(() => (ref[name] = renew(trees, value, contentsOf(reader).self.state)));
+        else ref[name] = value;
+      }
+    },
+    contents: (ref) => namesOf(ref).map((name) => [`.${name}`, ref[name]]),
+  };
+}
+
+/** Takes the ids of the first state from an object that no save knows. @param {Trees} trees @param {any} ref @param {any} state @returns {any} */
+function renew(trees, ref, state) {
+  if (typeof ref !== "object" || !ref || trees.idOf(ref) === undefined || trees.all(state)[trees.idOf(ref)]?.ref === ref) return ref;
+  const { Schema, MapSchema } = trees.schema;
+  const Base = [Schema, ...Object.values(COLLECTIONS).map((name) => trees.schema[name])].find((one) => ref instanceof one);
+  const entries = Base === Schema ? trees.fieldsOf(ref.constructor).filter((field) => !field.deprecated).map(({ name }) => [name, ref[name]]) : [...ref.entries()];
+  trees.reset(ref, Base);
+  for (const [key, child] of entries) {
+    if (Base === Schema) ref[key] = renew(trees, child, state);
+    else if (Base === MapSchema) Base.prototype.set.call(ref, key, renew(trees, child, state));
+    else (Base.prototype.push ?? Base.prototype.add).call(ref, renew(trees, child, state));
+  }
+  return ref;
+}
+
+/** A subclass may have replaced the methods of its collection, so only those of the library are called. @param {Trees} trees @param {string} name @returns {Kind} */
+function collectionKind(trees, name) {
+  const Base = trees.schema[name];
+  const { entries, set, push, add } = Base.prototype;
+  return {
+    name,
+    Base,
+    test: (value) => value instanceof Base,
+    keys: (ref) => trees.untypedKeys(ref, Base),
+    write(ref, writer) {
+      const all = [...entries.call(ref)];
+      return [idInState(trees, ref, writer), all.map(([, child], at) => writer.put(child, at)), push ? [] : all.map(([key]) => key), add && trees.indexed(ref).next];
+    },
+    make: blank(Base),
+    clear(ref, [id]) {
+      trees.reset(ref, Base);
+      trees.setId(ref, id);
+    },
+    fill(ref, [, children, keys, next], reader) {
+      for (const [at, child] of children.entries()) {
+        if (add) trees.setNextIndex(ref, keys[at]);
+        if (add || push) (add ?? push).call(ref, reader.get(child));
+        else set.call(ref, keys[at], reader.get(child));
+      }
+      if (add) trees.setNextIndex(ref, next + contentsOf(reader).gap);
+    },
+    contents: (ref) => Array.from(entries.call(ref), ([key, child]) => [push ? `[${key}]` : `.get(${key})`, child]),
+  };
+}
+
+/** @type {Kind} */
+const TASK = {
+  name: "task",
+  test: (value) => value instanceof Task,
+  isFinal: true,
+  keys: noKeys,
+  write(/** @type {Task} */ task, writer) {
+    const { type, key, seat, isActive, progress } = task;
+    if (task.activity.room !== writer.host.self) writer.refuse("belongs to another room");
+    const hasValidator = type === "handler" && task.settings.length > 2;
+    // `onCreate` sets its validators again.
+    const settings = hasValidator && key ? task.settings.slice(0, 2) : task.settings;
+    // Finished timers are saved only for the fields that still hold them.
+    const call = isActive ? [writer.put(task.callback, ""), ...task.args.map((one, at) => writer.put(one, `arguments[${at}]`))] : undefined;
+    return { type, key, seat, progress, call, needsTwin: settings !== task.settings, settings: type === "loop" ? settings : settings.map((one) => writer.put(one, "settings")) };
+  },
+  make({ type, key, settings, needsTwin }, _, reader) {
+    const own = type === "loop" ? settings : settings.map((/** @type {unknown} */ one) => reader.get(one));
+    return contentsOf(reader).taskFor(type, key, own, needsTwin);
+  },
+  fill(/** @type {Task} */ task, { call, seat, progress }, reader) {
+    if (call) [task.callback, ...task.args] = call.map((/** @type {unknown} */ part) => reader.get(part));
+    else task.cancel();
+    Object.assign(task, { seat, progress, isRestored: true });
+    if (typeof task.callback === "string" && typeof reader.host.self[task.callback] !== "function") throw new Error(`a timer calls ${task.callback}(), which this release lacks`);
+  },
+  contents: (task) => (task.isActive ? [["", task.callback], [".progress", JSON.stringify(task.progress)], ...numbered(task.args)] : []),
+};
+
+/** @param {import("./internals.cjs").Internals} internals @returns {Kind[]} */
+function roomKinds(internals) {
+  const { core, schema, trees } = internals;
+  /** @type {Kind[]} */
+  const finals = [
+    {
+      name: "room",
+      Base: core.Room,
+      test: (value) => value instanceof core.Room,
+      keys: (room) => internals.fieldsOfRoom(room),
+      write: (room, writer) => (room === writer.host.self ? undefined : writer.refuse("is another room", "Keep its id, and use remoteRoomCall")),
+      make: (_, __, reader) => reader.host.self,
+    },
+    {
+      name: "client",
+      test: (value) => typeof value.enqueueRaw === "function" && !Object.hasOwn(value, "enqueueRaw"),
+      keys: (client) => internals.fieldsOfClient(client),
+      write: (client) => client.sessionId,
+      make: (sessionId, _, reader) => contentsOf(reader).seats.all.get(sessionId)?.client ?? new StandIn(internals, sessionId),
+    },
+    {
+      name: "clients",
+      test: (value) => value instanceof core.ClientArray,
+      write: (clients, writer) => Array.from(clients, (client, at) => writer.put(client, at)),
+      make: () => new core.ClientArray(),
+      fill: (clients, saved, reader) => clients.splice(0, clients.length, ...saved.map((/** @type {unknown} */ client) => reader.get(client))),
+      contents: numbered,
+    },
+    {
+      name: "view",
+      test: (value) => value instanceof schema.StateView,
+      write: (view, writer) => trees.saveView(writer.host.self.state, view),
+      make: ({ iterable }) => new schema.StateView(iterable),
+      fill: (view, saved, reader) => contentsOf(reader).whenAttached(() => trees.restoreView(reader.host.self.state, saved, view), true),
+    },
+    {
+      name: "timer",
+      test: (value) => value instanceof core.Delayed || (value.constructor?.name === "Timeout" && typeof value.hasRef === "function"),
+      write: (timer, writer) => (taskOf.has(timer) ? writer.put(taskOf.get(timer), "") : writer.refuse("is a timer that the room's code has not started", "Use the room's clock")),
+      make: (task, _, reader) => reader.get(task).handle,
+      contents: (timer) => [["", taskOf.get(timer)]],
+    },
+    {
+      name: "reconnection",
+      test: (value) => value instanceof core.Deferred,
+      write(deferred, writer) {
+        const { seats } = contentsOf(writer);
+        if (!seats.reconnections.has(deferred)) writer.refuse("is a promise");
+        return [...seats.all].find(([, seat]) => seat.reconnection === deferred)?.[0];
+      },
+      make: (sessionId, _, reader) => contentsOf(reader).seats.reconnectionOf(sessionId),
+    },
+  ];
+  return [schemaKind(trees), ...Object.values(COLLECTIONS).map((name) => collectionKind(trees, name)), TASK, ...finals.map((kind) => ({ keys: noKeys, isFinal: true, ...kind }))];
+}
+
+module.exports = { roomKinds };

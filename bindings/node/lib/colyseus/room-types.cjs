@@ -1,0 +1,116 @@
+// The movable types of room that this process defines, which saves they can take, and the index of their code.
+"use strict";
+
+const { EventEmitter } = require("node:events");
+const { types } = require("node:util");
+const { watchEmitter } = require("./ambient.cjs");
+const { Classes } = require("./graph/classes.cjs");
+const { Program } = require("./graph/program.cjs");
+const { methodsOf } = require("./graph/source.cjs");
+const { watchReceivers } = require("./receivers.cjs");
+const { roomKinds } = require("./room-kinds.cjs");
+const { familyFor, kindFor } = require("./saves.cjs");
+const { Shape } = require("./state.cjs");
+const { warnOnce } = require("./warn.cjs");
+
+/** Holds the plan of a movable class. */
+const PLAN = Symbol("quorate.plan");
+
+/**
+ * What `movable` was given.
+ *
+ * @typedef {object} Plan
+ * @property {any} Game
+ * @property {any} [Movable] the class that it has returned
+ * @property {any} State
+ * @property {number} saveEveryMs
+ * @property {number} reconnectSeconds
+ * @property {string} version
+ * @property {boolean} holdsSeats
+ * @property {boolean} isSingleton
+ * @property {Set<string>} leaveOut
+ * @property {Function[]} classes
+ */
+
+class RoomTypes {
+  /** @type {Map<string, { Class: any, classes: Classes }>} */
+  #indexes = new Map();
+
+  /** @param {import("./fleet.cjs").Fleet} fleet */
+  constructor(fleet) {
+    this.fleet = fleet;
+    this.internals = fleet.internals;
+  }
+
+  /** @returns {Array<{ name: string, Class: any, plan: Plan, defaults: object }>} */
+  all() {
+    return this.internals.definitions().filter(([, Class]) => Class[PLAN]).map(([name, Class, defaults]) => ({ name, Class, plan: Class[PLAN], defaults }));
+  }
+
+  /** @param {string} name */
+  isDefined(name) {
+    return this.internals.definitions().some(([other]) => other === name);
+  }
+
+  /** Returns the kind and the family of a type. @param {{ name: string, plan: Plan }} type */
+  #marksOf({ name, plan }) {
+    const { line, trees } = this.internals;
+    return [kindFor(line, name, plan.version, Shape.of(trees, plan.State)), familyFor(line, name, plan.version)];
+  }
+
+  /** Returns what the saves begin with that this process may take. */
+  marks() {
+    return this.all().flatMap((type) => this.#marksOf(type));
+  }
+
+  /** Throws if this process cannot take a room, as far as that is known without creating one. @param {Partial<import("./saves.cjs").Saved>} saved */
+  check({ name, kind, family, shape }) {
+    const type = this.all().find((one) => one.name === name);
+    if (!type || !this.#marksOf(type).includes(String(family ?? kind))) throw new Error("the next process has another 'version' or line of Colyseus");
+    if (type.plan.State) Shape.of(this.internals.trees, type.plan.State).match(shape);
+  }
+
+  /** @param {import("./saves.cjs").Saved} saved */
+  accepts(saved) {
+    try {
+      this.check(saved);
+      return true;
+    } catch {
+      return false;
+    }
+  }
+
+  /** Returns the index of a type's code, which is built once. @param {string} name */
+  classesOf(name) {
+    const type = /** @type {ReturnType<RoomTypes["all"]>[number]} */ (this.all().find((one) => one.name === name));
+    const known = this.#indexes.get(name);
+    if (known && known.Class === type.Class) return known.classes;
+    const program = this.#search(type);
+    for (const value of program.names.keys()) if (value !== process && !types.isProxy(value) && value instanceof EventEmitter) watchEmitter(value);
+    const { onCacheRoom, onRestoreRoom } = type.Class.prototype;
+    const hasHooks = Boolean(onCacheRoom || onRestoreRoom);
+    if (!hasHooks) watchReceivers(program, this.internals.core.Room);
+    for (const counter of hasHooks ? [] : program.counters) {
+      if (!type.plan.leaveOut.has(counter)) warnOnce(`the room '${name}' takes numbers from '${counter}', a variable of a module. Each process counts for itself, so they can repeat after a move. Count in a field of the room, or name the variable in 'leaveOut'`);
+    }
+    this.internals.filterEvents(name, (event, room) => this.fleet.passes(event, room));
+    const classes = new Classes(program, roomKinds(this.internals));
+    this.#indexes.set(name, { Class: type.Class, classes });
+    return classes;
+  }
+
+  /** @param {{ Class: any, plan: Plan, defaults: object }} type */
+  #search({ Class, plan, defaults }) {
+    const { core, schema, trees } = this.internals;
+    const wrappers = methodsOf(plan.Movable.prototype).map(([name, method]) => [`method ${name}`, method]);
+    const shared = Object.entries({ matchMaker: core.matchMaker, presence: this.fleet.presence, driver: this.fleet.driver, logger: core.logger, server: this.fleet.server });
+    const named = [plan.Game, Class, ...Shape.of(trees, plan.State).classes.map(([one]) => one), ...plan.classes].map((one) => [one.name || "nameless", one]);
+    const options = Object.entries(defaults).map(([key, value]) => [`option ${key}`, value]);
+    const library = [core, schema, ...Object.values(core), ...Object.values(schema), ...Object.values(require("../../index.cjs")), ...this.fleet.exported];
+    const closed = [...library.filter((one) => !(one?.prototype instanceof core.Room)), ...this.all().map((type) => type.plan.Movable), ...[...wrappers, ...shared].map(([, value]) => value)];
+    const isRoomData = (/** @type {any} */ value) => value instanceof core.Room || schema.$changes in value;
+    return new Program(/** @type {Array<[string, unknown]>} */ ([...shared, ...wrappers, ...named, ...options]), closed, isRoomData);
+  }
+}
+
+module.exports = { PLAN, RoomTypes };

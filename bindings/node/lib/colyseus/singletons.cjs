@@ -1,0 +1,78 @@
+// Types of room that exist once in the fleet. Creating another one returns the listing of the first, and runs no hook.
+// Invariant: a claim lets one process at a time decide whether the room exists.
+"use strict";
+
+const { QuorateError } = require("../error.cjs");
+const { PREFIX, unpack } = require("./saves.cjs");
+const { sleep } = require("./wait.cjs");
+const { messageOf, warn } = require("./warn.cjs");
+
+/** The hash from each type to the id of its room. */
+const KEY = "colyseus:singletons";
+const WAIT_MAX_MS = 60_000;
+const LOOK_MS = 50;
+
+class Singletons {
+  /** Rooms that Colyseus has begun to create in vain, with the listing of the real one. @type {Map<string, object>} */
+  #surplus = new Map();
+
+  /** @param {import("./fleet.cjs").Fleet} fleet */
+  constructor(fleet) {
+    this.fleet = fleet;
+  }
+
+  /** Calls `build` unless the room exists. @param {import("./match.cjs").Match} match @param {() => Promise<void>} build */
+  async create(match, build) {
+    const { node, listings } = this.fleet;
+    const name = match.room.roomName;
+    for (const end = performance.now() + WAIT_MAX_MS; performance.now() < end; await sleep(LOOK_MS)) {
+      const lock = await node.claim(`${KEY}:${name}`);
+      try {
+        const listing = await listings.find({ name });
+        if (listing) {
+          match.discard(true);
+          return void this.#surplus.set(match.room.roomId, listing);
+        }
+        if (!lock || (await this.#isComing(name))) continue;
+        await build();
+        return void (await node.hset(KEY, name, match.room.roomId));
+      } finally {
+        if (lock) await this.fleet.release(lock, undefined);
+      }
+    }
+    throw new QuorateError("TIMEOUT", `the room '${name}' exists, but has had no owner for ${WAIT_MAX_MS} ms`);
+  }
+
+  /** Returns whether the room is about to be listed. @param {string} name */
+  async #isComing(name) {
+    const { node, vacancies } = this.fleet;
+    const roomId = await node.hget(KEY, name);
+    if (roomId === null) return false;
+    if (await node.owner(PREFIX + roomId)) return true;
+    if (!(await vacancies.canBeRestored(unpack(await node.saved(PREFIX + roomId))))) return false;
+    // A game may create the room before its server listens.
+    vacancies.lookAfter(PREFIX + roomId);
+    return true;
+  }
+
+  /** @param {string} roomId */
+  isSurplus(roomId) {
+    return this.#surplus.has(roomId);
+  }
+
+  /** Removes a surplus room at the end of its creation. @param {any} room */
+  dismiss(room) {
+    const { internals } = this.fleet;
+    internals.stop(room, 0);
+    internals.answerWith(room, /** @type {object} */ (this.#surplus.get(room.roomId)));
+    this.#surplus.delete(room.roomId);
+  }
+
+  /** Creates a singleton anew whose room could not go on. No process would do so before its next start. @param {import("./saves.cjs").Saved} saved */
+  async replace({ name, options }) {
+    if (!this.fleet.types.all().some((type) => type.name === name && type.plan.isSingleton)) return;
+    await this.fleet.internals.createHere(name, options).catch((/** @type {unknown} */ error) => warn(`the room '${name}' is not created anew: ${messageOf(error)}`));
+  }
+}
+
+module.exports = { Singletons };

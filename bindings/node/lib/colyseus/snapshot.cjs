@@ -1,0 +1,148 @@
+// Turns a room into a save and back. A room with `onCacheRoom` or `onRestoreRoom` saves its typed state and what the hook returns.
+// Any other saves all of its `Contents`. Invariant: `capture` returns a whole room or throws.
+"use strict";
+
+const { deserialize, serialize } = require("node:v8");
+const { ADVICE } = require("../bundle.cjs");
+const { QuorateError } = require("../error.cjs");
+const { IS_BUNDLED } = require("./ambient.cjs");
+const { within } = require("./wait.cjs");
+const { warnOnce } = require("./warn.cjs");
+
+/** After a crash, clients may know so many ids that were given out since the last save. */
+const GAP = 1_000_000;
+/** A hand-over waits for an async call or an awaited timer that is shorter. */
+const SHORT_MS = 1_000;
+/** An async call that has lasted so long is a part of the game, and no mere question to a database. */
+const LONG_MS = 5_000;
+const HOOK_PAUSED_MS = 50;
+const SETTINGS = ["patchRate", "seatReservationTimeout", "maxMessagesPerSecond"];
+const SPLIT = "Split that code into methods, and call them with after() or every()";
+
+/** @typedef {import("./match.cjs").Match} Match */
+/** @typedef {import("./saves.cjs").Saved} Saved */
+
+/** Says what a room holds that cannot move. */
+class Obstacle extends QuorateError {
+  /** @param {string} text */
+  constructor(text) {
+    super("ERR", text);
+  }
+}
+
+/** Returns the oldest async call of a room that a move would cut off. @param {Match} match */
+function workOf({ activity, seats, hasHooks }) {
+  const work = hasHooks ? undefined : [...activity.work].find(({ seat }) => !seats.all.get(seat ?? "")?.reconnection);
+  return work && { title: typeof work.what === "string" ? `${work.what}()` : work.what.title, ms: performance.now() - work.since };
+}
+
+/** @param {Match} match */
+function captureContents(match) {
+  if (IS_BUNDLED) throw new Obstacle(`quorate is a part of the game's bundle. ${ADVICE}`);
+  const work = workOf(match);
+  if (work && match.activity.sleeps().some((ms) => ms >= SHORT_MS)) throw new Obstacle(`${work.title} awaits a timer. ${SPLIT}`);
+  if (work && work.ms > LONG_MS) throw new Obstacle(`${work.title} is still running. ${SPLIT}`);
+  const { contents, obstacle = match.seats.obstacle } = match.contents.save();
+  if (obstacle) throw new Obstacle(obstacle);
+  const settings = Object.fromEntries(SETTINGS.map((name) => [name, match.room[name]]));
+  return { contents: serialize(contents), settings, underWay: work?.title };
+}
+
+/** @param {Match} match */
+const namedTimers = ({ activity }) => activity.active().filter(({ callback }) => typeof callback === "string");
+
+/** @param {Match} match @returns {Partial<Saved>} */
+function captureState(match) {
+  const { room, shape } = match;
+  return { state: shape.save(room.state), cached: room.onCacheRoom?.(), timers: namedTimers(match).map((task) => [task.settings, task.callback, task.args, task.progress]) };
+}
+
+/** @param {Match} match @param {boolean} isOnlyState @returns {Saved} */
+function capture(match, isOnlyState = match.hasHooks) {
+  const { room, internals } = match;
+  const listing = { ...internals.listing(room) };
+  for (const own of ["roomId", "processId", "publicAddress", "clients", "locked"]) delete listing[own];
+  if (match.hasSchema && room.state.constructor !== match.shape.classes[0]?.[0]) throw new Obstacle("this.state is of another class than after onCreate. Set it there, and keep its class");
+  return {
+    ...(isOnlyState ? captureState(match) : captureContents(match)),
+    name: room.roomName,
+    options: match.options,
+    family: match.family,
+    kind: match.kind,
+    shape: match.shape.description,
+    isPlanned: false,
+    failures: match.saver.failures,
+    nextId: match.hasSchema ? internals.trees.nextId(room.state) : 0,
+    elapsed: room.clock.elapsedTime,
+    seats: match.seats.save(isOnlyState),
+    isLocked: !match.isLockedToStay && internals.isLockedByGame(room),
+    maxClients: room.maxClients,
+    autoDispose: room.autoDispose,
+    listing,
+  };
+}
+
+/** Returns a function that puts back the numbers, strings and flags of a room and its state. @param {Match} match */
+function keepPrimitives({ room, internals }) {
+  const { trees } = internals;
+  const typed = Object.values(trees.all(room.state)).flatMap(({ ref }) => trees.fieldsOf(ref.constructor).filter((field) => !field.deprecated).map(({ name }) => [ref, name]));
+  const fields = [...internals.fieldsOfRoom(room).map((key) => [room, key]), ...typed].map(([object, key]) => [object, key, object[key]]);
+  return () => fields.forEach(([object, key, value]) => typeof object[key] === "object" || Reflect.set(object, key, value));
+}
+
+/** @param {Match} match @param {Saved} saved @param {number} gap */
+function restoreState(match, saved, gap) {
+  const { room, shape, activity } = match;
+  if (!match.hasHooks && !saved.family) warnOnce(`rooms '${saved.name}' come from quorate 0.3, which saved only their typed state. Their other fields and their timers start anew`);
+  if (saved.state) {
+    room.state = shape.restore(saved.state, gap, shape.match(saved.shape));
+    match.internals.trees.setNextId(room.state, saved.nextId + gap);
+  }
+  match.seats.restoreViews(saved.seats);
+  const own = saved.timers ? namedTimers(match) : [];
+  for (const [settings, method, args, progress] of saved.timers ?? []) {
+    // A field of the room may hold the timer that `onCreate` has started.
+    const at = own.findIndex((task) => task.callback === method && task.settings[0] === settings[0]);
+    Object.assign(at < 0 ? activity.start("clock timer", settings, method) : own.splice(at, 1)[0], { args, progress });
+  }
+  for (const task of own) task.cancel();
+}
+
+/** @param {Match} match @param {Saved} saved */
+async function runRestoreHook({ room, activity }, saved) {
+  const done = Promise.resolve(room.onRestoreRoom?.(saved.cached)).then(() => true);
+  // The hook may await the room's clock.
+  if (!(await within(done, HOOK_PAUSED_MS)) && activity.sleeps().includes(Infinity)) activity.resume();
+  await done;
+  activity.pause();
+}
+
+/** Puts a save into a paused room whose `onCreate` has run. @param {Match} match @param {Saved} saved */
+async function restore(match, saved) {
+  const { room, internals, seats } = match;
+  const gap = saved.isPlanned ? 0 : GAP;
+  const contents = saved.contents && deserialize(saved.contents);
+  room.clock.elapsedTime = saved.elapsed;
+  await room.setMatchmaking({ locked: false, maxClients: Infinity });
+  if (contents || !match.hasHooks) match.contents.noteOrigin(contents);
+  await seats.restore(saved.seats, saved.shape === match.shape.description ? undefined : saved.shape);
+  const replay = saved.seats.players.some(({ hook }) => hook) ? () => seats.replay(match.activity) : undefined;
+  if (contents) {
+    await match.contents.restore(contents, { shape: String(saved.shape), nextId: saved.nextId, gap }, replay);
+    for (const name of SETTINGS) if (room[name] !== saved.settings?.[name]) room[name] = saved.settings?.[name];
+  } else {
+    restoreState(match, saved, gap);
+  }
+  await room.setMatchmaking({ locked: saved.isLocked, maxClients: saved.maxClients });
+  Object.assign(internals.listing(room), saved.listing, { locked: room.locked });
+  room.autoDispose = saved.autoDispose;
+  if (!contents && replay) {
+    await runRestoreHook(match, saved);
+    const undo = keepPrimitives(match);
+    await replay().then(undo);
+  }
+  seats.awaitPlayers(saved.seats, saved.isPlanned);
+  if (!contents && !replay) await runRestoreHook(match, saved);
+}
+
+module.exports = { GAP, Obstacle, SHORT_MS, SPLIT, capture, restore, workOf };

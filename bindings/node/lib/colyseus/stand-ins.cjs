@@ -1,0 +1,180 @@
+// Keeps a player in its room while the fleet makes it reconnect. This works for any room, movable or not.
+// The game sees the same client object throughout, and what it sends meanwhile is delivered when the player is back.
+// Invariant: a player that does not come back in time is dropped as if its connection had broken.
+"use strict";
+
+const { EventEmitter } = require("node:events");
+const { outside } = require("./ambient.cjs");
+
+/** Close codes: a connection that broke, and Colyseus' "try again". */
+const [BROKEN, MAY_RECONNECT] = [1006, 4010];
+const [OPEN, CLOSED] = [1, 3];
+/** A stock client tries at least every 5 s. */
+const GRACE_MS = 8_000;
+
+/** @typedef {import("./internals.cjs").Internals} Internals */
+
+/** Takes the place of a WebSocket. */
+class NoSocket extends EventEmitter {
+  readyState = OPEN;
+  /** The code and reason with which the game has closed it. @type {any[] | undefined} */
+  closing;
+
+  /** @param {(bytes: Uint8Array) => void} send */
+  constructor(send) {
+    super();
+    this.send = send;
+  }
+
+  onleave() {}
+
+  /** @param {any[]} words */
+  close(...words) {
+    this.closing ??= words;
+  }
+
+  terminate() {
+    this.close(MAY_RECONNECT);
+  }
+}
+
+/** @type {WeakMap<object, Internals>} */
+const internalsOf = new WeakMap();
+
+/** A client from a save. It becomes one of the transport's when its player is back. */
+class StandIn {
+  /** @param {Internals} internals @param {string} sessionId */
+  constructor(internals, sessionId) {
+    internalsOf.set(this, internals);
+    this.id = this.sessionId = sessionId;
+    this.state = internals.core.ClientState.LEAVING;
+    this.ref = Object.assign(new NoSocket(() => {}), { readyState: CLOSED });
+  }
+
+  get readyState() {
+    return this.ref.readyState;
+  }
+
+  /** @param {unknown} type @param {unknown} message */
+  send(type, message) {
+    const core = internalsOf.get(this)?.core;
+    this.raw(core.getMessageBytes.raw(core.Protocol.ROOM_DATA, type, message));
+  }
+
+  /** @param {unknown} type @param {unknown} bytes */
+  sendBytes(type, bytes) {
+    const core = internalsOf.get(this)?.core;
+    this.raw(core.getMessageBytes.raw(core.Protocol.ROOM_DATA_BYTES, type, undefined, bytes));
+  }
+
+  /** @param {number} code */
+  error(code, message = "") {
+    const core = internalsOf.get(this)?.core;
+    this.raw(core.getMessageBytes[core.Protocol.ERROR](code, message));
+  }
+
+  /** @param {Uint8Array} bytes */
+  enqueueRaw(bytes) {
+    this.raw(bytes);
+  }
+
+  /** @param {Uint8Array} bytes */
+  raw(bytes) {
+    this.ref.send(bytes);
+  }
+
+  /** @param {any[]} words */
+  leave(...words) {
+    this.ref.close(...words);
+  }
+
+  toJSON() {
+    return { sessionId: this.sessionId, readyState: this.readyState };
+  }
+}
+
+/** @type {WeakMap<object, StandIns>} */
+const ofRooms = new WeakMap();
+
+class StandIns {
+  /** The clients that do not have the state again yet. @type {Map<any, { socket: NoSocket, timer: NodeJS.Timeout, isQuiet: boolean, sets?: Map<number, number[]> }>} */
+  absent = new Map();
+  /** Is told of each client that has confirmed its token. Returns whether that has an older state. @type {(client: any) => boolean} */
+  onConfirmed = () => false;
+
+  /** @param {Internals} internals @param {any} room */
+  static of(internals, room) {
+    if (!ofRooms.has(room)) ofRooms.set(room, new StandIns(internals, room));
+    return /** @type {StandIns} */ (ofRooms.get(room));
+  }
+
+  /** @param {Internals} internals @param {any} room */
+  constructor(internals, room) {
+    this.internals = internals;
+    this.room = room;
+    const { checkReconnectionToken, onReconnect } = room;
+    room.checkReconnectionToken = (/** @type {string} */ token) => this.waitingFor(token)?.sessionId ?? checkReconnectionToken.call(room, token);
+    room.onReconnect = (/** @type {any} */ client) => (this.absent.get(client)?.isQuiet ? undefined : onReconnect?.call(room, client));
+    internals.divertJoins(room, (client, { reconnectionToken }, join) => {
+      const waiting = this.waitingFor(reconnectionToken);
+      return join(waiting?.sessionId === client.sessionId ? internals.revive(room, waiting, client) : client);
+    });
+    internals.divertLeaves(room, (client, _, leave) => {
+      if (this.#forget(client)) internals.countAsJoined(client);
+      return leave();
+    });
+    internals.onConfirmed(room, (client) => {
+      const absence = this.#forget(client);
+      const closing = absence?.socket.closing;
+      // The player first gets what the game sent before it closed the connection.
+      if (closing) Promise.resolve().then(() => client.leave(...closing));
+      return { isBack: this.onConfirmed(client) || absence !== undefined, sets: absence?.sets };
+    });
+  }
+
+  /** Returns the client with this token, if it has no connection. @param {unknown} token */
+  waitingFor(token) {
+    for (const [client, { socket }] of this.absent) if (client.reconnectionToken === token && client.ref === socket) return client;
+    return undefined;
+  }
+
+  /** @param {any} client */
+  #forget(client) {
+    const absence = this.absent.get(client);
+    this.absent.delete(client);
+    clearTimeout(absence?.timer);
+    if (absence) absence.socket.readyState = CLOSED;
+    return absence;
+  }
+
+  /**
+   * Lets a client of the room wait for its player.
+   *
+   * @param {any} client
+   * @param {{ isQuiet: boolean, isInSync: boolean, ms?: number }} how a quiet return calls no hook; in sync, the player has the present state
+   */
+  hold(client, { isQuiet, isInSync, ms = GRACE_MS }) {
+    const { internals, room } = this;
+    const queue = internals.beginQueue(client);
+    const socket = (client.ref = new NoSocket((bytes) => queue.push(Buffer.from(bytes))));
+    const expire = () => (client.ref === socket ? internals.drop(room, client, socket.closing?.[0] ?? BROKEN) : client.ref.terminate());
+    const timer = outside(() => setTimeout(expire, Math.min(ms, GRACE_MS)).unref());
+    this.absent.set(client, { socket, timer, isQuiet, sets: isInSync ? internals.trees.setsOf(room.state) : undefined });
+  }
+
+  /** Makes a connected player reconnect, without the game's notice. @param {any} client @param {boolean} isReachable whether its connection still works */
+  reroute(client, isReachable) {
+    const { ref } = client;
+    if (isReachable && this.room.patchRate) this.room.broadcastPatch();
+    if (!this.room.clients.includes(client)) return;
+    this.internals.ignoreClose(client);
+    this.hold(client, { isQuiet: true, isInSync: isReachable && Boolean(this.room.patchRate) });
+    ref.close(MAY_RECONNECT);
+  }
+
+  clear() {
+    for (const client of [...this.absent.keys()]) this.#forget(client);
+  }
+}
+
+module.exports = { BROKEN, GRACE_MS, MAY_RECONNECT, OPEN, StandIn, StandIns };

@@ -1,0 +1,293 @@
+// The things that call a room later: timers, the game loop, message handlers, subscriptions and listeners.
+// Each calls whatever its `callback` is at that time, so that a restore can replace it.
+"use strict";
+
+const { outside } = require("./ambient.cjs");
+const { excerpt, isNative, textOf } = require("./graph/source.cjs");
+
+/** Stands for "not before the room resumes". */
+const NEVER_MS = 2 ** 31 - 1;
+
+/** The task behind each timer object that a game may hold. @type {WeakMap<object, Task>} */
+const taskOf = new WeakMap();
+
+/** Makes a timer of Node.js fire next in `ms`. An interval then goes on with its own period. @param {any} timeout @param {number} ms */
+function rearm(timeout, ms) {
+  timeout._idleTimeout = Math.max(1, Math.round(ms));
+  Object.getPrototypeOf(timeout).refresh?.call(timeout);
+}
+
+/** @param {unknown} value */
+const isResolver = (value) => typeof value === "function" && value.name === "" && isNative(textOf(value));
+
+class Task {
+  /** What the game got for it. @type {any} */
+  handle;
+  /** For a task from `onCreate`: the name under which the next process finds its own. @type {string | undefined} */
+  key;
+  /** The player whose drop has started it. @type {string | undefined} */
+  seat;
+  /** @type {Promise<unknown> | undefined} */
+  started;
+  isCancelled = false;
+  isRestored = false;
+  /** Whether the class sets it up, so that no save needs it. */
+  isFixed = false;
+
+  /**
+   * @param {import("./activity.cjs").Activity} activity
+   * @param {string} type a key of `TASKS`
+   * @param {any[]} settings what `start` needs
+   * @param {any} callback a function, or the name of a method of the room
+   * @param {any[]} args
+   */
+  constructor(activity, type, settings, callback, args) {
+    this.activity = activity;
+    this.type = type;
+    this.settings = settings;
+    this.callback = callback;
+    this.args = args;
+  }
+
+  get isActive() {
+    return !this.isCancelled;
+  }
+
+  /** If code awaits the task: for how long it does so. @returns {number | undefined} */
+  get sleepMs() {
+    return undefined;
+  }
+
+  get title() {
+    return `the ${this.type} ${typeof this.callback === "function" ? excerpt(this.callback) : this.callback}`;
+  }
+
+  /** How far the task has come. @returns {any} */
+  get progress() {
+    return undefined;
+  }
+
+  set progress(_) {}
+
+  start() {}
+
+  pause() {}
+
+  resume() {}
+
+  cancel() {
+    this.isCancelled = true;
+    this.activity.tasks.delete(this);
+  }
+
+  /** @param {any[]} words @param {unknown} [self] */
+  call(words, self = this.handle) {
+    const { activity, callback } = this;
+    return activity.run(this, () => (typeof callback === "string" ? activity.room[callback](...words) : callback.apply(self, words)));
+  }
+}
+
+/** A task on a timer of Node.js. */
+class Ticking extends Task {
+  /** @type {any} */
+  timeout;
+  periodMs = 0;
+  dueAt = 0;
+  /** Set while it is paused. @type {number | undefined} */
+  leftMs;
+
+  get isActive() {
+    return !this.isCancelled && !this.timeout._destroyed;
+  }
+
+  get progress() {
+    return { leftMs: this.leftMs ?? this.dueAt - performance.now() };
+  }
+
+  set progress({ leftMs }) {
+    this.leftMs = leftMs;
+  }
+
+  beginPeriod() {
+    this.dueAt = performance.now() + this.periodMs;
+  }
+
+  pause() {
+    if (!this.isActive || this.sleepMs !== undefined) return;
+    this.leftMs ??= this.dueAt - performance.now();
+    rearm(this.timeout, NEVER_MS);
+  }
+
+  resume() {
+    if (this.leftMs === undefined || !this.isActive) return;
+    rearm(this.timeout, this.leftMs);
+    [this.dueAt, this.leftMs] = [performance.now() + this.leftMs, undefined];
+  }
+
+  cancel() {
+    super.cancel();
+    clearTimeout(this.timeout);
+  }
+}
+
+/** `setTimeout` or `setInterval` of Node.js. */
+class Timer extends Ticking {
+  start() {
+    const [name, ms] = this.settings;
+    const fire = () => {
+      this.beginPeriod();
+      this.activity.guard(() => this.call(this.args));
+    };
+    this.periodMs = Number(ms) || 1;
+    this.handle = this.timeout = outside(() => (name === "setInterval" ? setInterval(fire, ms) : setTimeout(fire, ms)));
+    this.beginPeriod();
+    this.handle.refresh = () => {
+      if (this.activity.isStopped) return this.handle;
+      this.beginPeriod();
+      this.leftMs = undefined;
+      rearm(this.timeout, this.periodMs);
+      this.activity.add(this);
+      return this.handle;
+    };
+  }
+
+  get sleepMs() {
+    const { callback, activity } = this;
+    if (!callback || this.settings[0] !== "setTimeout") return undefined;
+    const captured = isNative(textOf(callback)) ? [] : (activity.classes?.closures.describe(callback).variables ?? []);
+    return isResolver(callback) || captured.some(({ value }) => isResolver(value)) ? this.periodMs : undefined;
+  }
+}
+
+/** The loop of `setSimulationInterval`, `setTimestep` or `setFixedTimestep`. */
+class Loop extends Ticking {
+  steps = 0;
+
+  start() {
+    const { activity } = this;
+    const [name, ...rest] = this.settings;
+    const step = (/** @type {any} */ time) => {
+      this.beginPeriod();
+      if (name === "setFixedTimestep") time.tick = this.steps++;
+      return activity.guardUnlessHandled(() => this.call([time]));
+    };
+    activity.original[name](step, ...rest);
+    this.timeout = activity.internals.loopOf(activity.room);
+    this.periodMs = this.timeout._repeat ?? 0;
+    this.beginPeriod();
+  }
+
+  get progress() {
+    return { ...super.progress, steps: this.steps };
+  }
+
+  set progress({ leftMs, steps }) {
+    [this.leftMs, this.steps] = [leftMs, steps];
+  }
+
+  cancel() {
+    super.cancel();
+    this.activity.internals.forgetLoop(this.activity.room, this.timeout);
+  }
+}
+
+/** A timer of the room's clock, which stands still while the room is paused. */
+class ClockTimer extends Task {
+  start() {
+    const [name, ms] = this.settings;
+    this.handle = this.activity.original[name]((/** @type {any[]} */ ...words) => this.activity.guardUnlessHandled(() => this.call(words)), ms, ...this.args);
+  }
+
+  get isActive() {
+    return this.handle.active;
+  }
+
+  get progress() {
+    const { elapsedTime, time, paused } = this.handle;
+    return { elapsedTime, time, paused };
+  }
+
+  set progress({ elapsedTime, time, paused }) {
+    Object.assign(this.handle, { elapsedTime, time, paused, args: this.args });
+  }
+
+  cancel() {
+    super.cancel();
+    this.handle.active = false;
+  }
+}
+
+/** @param {Task} task */
+const cancelTask = (task) => task.cancel();
+
+/** A handler of `onMessage` or `onMessageBytes`. */
+class Handler extends Task {
+  #remove = () => {};
+
+  start() {
+    const [type, name, ...validator] = this.settings;
+    this.#remove = this.activity.original[name](type, ...validator, (/** @type {any[]} */ ...words) => this.call(words, null));
+    this.handle = cancelTask.bind(null, this);
+  }
+
+  cancel() {
+    if (!this.isCancelled) this.#remove();
+    super.cancel();
+  }
+}
+
+/** A listener on an emitter of the process. */
+class Listener extends Task {
+  // An emitter removes a wrapper when it is given the wrapper's `listener`.
+  hear = Object.defineProperty((/** @type {any[]} */ ...words) => this.activity.deliver(this, words), "listener", { get: () => this.callback });
+
+  get emitter() {
+    return this.settings[1];
+  }
+
+  start() {
+    outside(() => this.emitter.on(this.settings[0], this.hear));
+  }
+
+  get isActive() {
+    return this.emitter.rawListeners(this.settings[0]).includes(this.hear);
+  }
+
+  /** @param {any[]} words */
+  call(words) {
+    const isOnce = this.settings[2];
+    if (isOnce) this.cancel();
+    return super.call(words, this.emitter);
+  }
+
+  cancel() {
+    super.cancel();
+    this.emitter.off(this.settings[0], this.hear);
+  }
+}
+
+/** A subscription of the presence. */
+class Subscription extends Listener {
+  get #presence() {
+    return this.activity.internals.core.matchMaker.presence;
+  }
+
+  get emitter() {
+    return this.#presence.subscriptions;
+  }
+
+  start() {
+    this.started = outside(() => this.#presence.subscribe(this.settings[0], this.hear));
+    this.started?.catch(() => {});
+  }
+
+  cancel() {
+    super.cancel();
+    this.#presence.unsubscribe(this.settings[0], this.hear).catch(() => {});
+  }
+}
+
+/** @type {Record<string, typeof Task>} */
+const TASKS = { timer: Timer, "clock timer": ClockTimer, loop: Loop, handler: Handler, listener: Listener, subscription: Subscription };
+
+module.exports = { TASKS, Task, cancelTask, taskOf };
