@@ -79,6 +79,8 @@ export async function start(place, { env, log, deadline = 30_000 } = {}) {
       ended.then(({ code, signal }) => reject(new Error(`the game process ended with ${code ?? signal}:\n${output}`)));
       child.on("message", (message) => {
         if (message.ready) return resolve(message);
+        // The monitor of PM2 sends reports, if it is installed.
+        if (message.type) return;
         const { done, fail } = waiting.get(message.id);
         waiting.delete(message.id);
         if (message.error === undefined) done(message.result);

@@ -9,3 +9,8 @@ install_colyseus() { # install_colyseus <0.16|0.17|0.18>: makes it the current f
   rm -rf node_modules/quorate && mkdir node_modules/quorate || exit 1
   cp -r "$root"/bindings/node/{package.json,*.?js,lib} node_modules/quorate/ || exit 1
 }
+
+install_released() { # in the folder of a line: the JavaScript of release 0.3.0, as the package `quorate-released`
+  mkdir -p node_modules/quorate-released &&
+    git -C "$root" archive b88e240:bindings/node | tar -x -C node_modules/quorate-released || exit 1
+}

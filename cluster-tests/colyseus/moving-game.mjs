@@ -5,10 +5,10 @@ import { appendFileSync } from "node:fs";
 import { Room, Server, matchMaker } from "@colyseus/core";
 import { ArraySchema, MapSchema, Schema, SetSchema, StateView, type, view } from "@colyseus/schema";
 import { WebSocketTransport } from "@colyseus/ws-transport";
-import { ClusterDriver, ClusterPresence, Node } from "quorate";
-import { attach, movable, save } from "quorate/colyseus";
 
 const place = JSON.parse(process.argv[2]);
+const { ClusterDriver, ClusterPresence, Node } = await import(place.package ?? "quorate");
+const { attach, movable, save } = await import(`${place.package ?? "quorate"}/colyseus`);
 const presence = new ClusterPresence(place.cluster);
 const node = new Node(presence);
 
@@ -32,6 +32,7 @@ const State = fields(class extends Schema {}, {
   first: Spot,
   weather: "string",
   filler: ["string"],
+  ...(place.isAppended && { bonus: Spot }),
 });
 
 class Game extends Room {
@@ -39,6 +40,8 @@ class Game extends Room {
   isStill = false;
   secret = Math.random();
   drops = 0;
+  createdAt = Date.now();
+  restores = 0;
 
   async onCreate(options, { restored } = {}) {
     if (restored && options.poison) throw new Error("poisoned");
@@ -65,6 +68,7 @@ class Game extends Room {
       state.marks.add(tick);
       state.marks.delete(tick - 3);
     }
+    if (place.isAppended) state.bonus = new Spot().assign({ x: tick });
     state.weather = tick % 2 ? "rain" : undefined;
   }
 
@@ -98,7 +102,7 @@ class Game extends Room {
 
   onCacheRoom() {
     if (this.isUnsavable) throw new Error("unsavable");
-    return { secret: this.secret, isStill: this.isStill };
+    return { secret: this.secret, isStill: this.isStill, createdAt: this.createdAt, restores: this.restores + 1 };
   }
 
   onRestoreRoom(cached) {
@@ -109,10 +113,15 @@ class Game extends Room {
   truth(client, isStill = true) {
     this.isStill = isStill;
     const { secret, drops, options, locked, metadata } = this;
-    return { state: this.state.toJSON(), pid: process.pid, auth: client.auth, userData: client.userData, secret, drops, options, locked, metadata };
+    return { state: { ...this.state.toJSON(), bonus: undefined }, pid: process.pid, auth: client.auth, userData: client.userData, secret, drops, options, locked, metadata };
   }
 
   ping() {}
+
+  /** Returns for how long the room's clock has stood still in each move. */
+  standstill() {
+    return (this.clock.currentTime - this.createdAt - this.clock.elapsedTime) / this.restores;
+  }
 
   spoilSaves() {
     this.isUnsavable = true;

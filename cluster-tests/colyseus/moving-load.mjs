@@ -1,6 +1,7 @@
 // Many players on four processes that are deployed, killed, frozen and cut off: `node moving-load.mjs FAULT [rounds] [rooms]`.
 // Owns: the faults and the figures. A round of `deploy` replaces all four processes; the faults `kill-apart` and `cut` give each a
 // network namespace. Invariant: no player and no room is lost, and at the end each client has the server's state.
+// `QUORATE_TEST_PACKAGE=quorate-released` measures release 0.3.0.
 import assert from "node:assert/strict";
 import { loadavg } from "node:os";
 import { finish, step, until } from "./harness.mjs";
@@ -11,7 +12,7 @@ const [SEATS, MOVE_EVERY_MS, TICK_MS, SAVE_EVERY_MS] = [4, 1_000, 1_000, 1_000];
 /** When the balancer finds that a frozen process fails its health check. */
 const HEALTH_CHECK_MS = 2_000;
 
-const fleet = await Fleet.start(4, { saveEveryMs: fault === "deploy" ? 0 : SAVE_EVERY_MS }, fault === "kill-apart" || fault === "cut");
+const fleet = await Fleet.start(4, { package: process.env.QUORATE_TEST_PACKAGE, saveEveryMs: fault === "deploy" ? 0 : SAVE_EVERY_MS }, fault === "kill-apart" || fault === "cut");
 const players = [];
 const pauses = [];
 
@@ -104,7 +105,10 @@ await step(`${rooms} rooms with ${rooms * SEATS} players, ${rounds} times ${faul
   const spread = await Promise.all(fleet.sides.map(async (side) => (await side.ask("counts")).roomCount));
   console.log(`figure: ${fault}: ${pauses.length} pauses, median ${Math.round(median(pauses))} ms, longest ${Math.round(Math.max(...pauses))} ms; ` +
     `${lost} of ${made + lost} acknowledged moves lost; ${fleet.checkSaves()} saves; rooms at the end ${spread.join(" ")}; load ${loadavg()[0].toFixed(1)}`);
-  if (fault === "deploy") assert.equal(lost, 0);
+  if (fault === "deploy") {
+    console.log(`figure: deploy: the clock of a room stood still for a median of ${Math.round(median(await Promise.all(players.map((player) => player.ask("standstill")))))} ms`);
+    assert.equal(lost, 0);
+  }
   const rows = await fleet.sides[0].ask("rooms");
   assert.deepEqual([rows.length, rows.filter((row) => row.clients === SEATS && row.locked).length, complaints], [rooms, rooms, []]);
   await inParallel(players, (player) => player.room.leave());
