@@ -179,6 +179,9 @@ function showRooms(listing) {
   const flags = (room) => [room.locked && "locked", room.private && "private"].filter(Boolean).map((word) => h("small", {}, word));
   const group = ({ name, rooms: some, players }) => [[name || "unnamed", "name"], [number(some), "number"], [number(players), "number"]];
   fill("rooms-list", listing.rooms.map((room) => [[[h("code", {}, room.id), " ", ...flags(room)], "name"], [room.name], [`${number(room.clients)}${room.max ? ` of ${number(room.max)}` : ""}`, "number"], [room.process]]));
+  const obstacle = ({ example, rooms: some, reason }) => [[[h("code", {}, example), some > 1 ? ` and ${number(some - 1)} more` : ""], "name"], [reason, "name"]];
+  // Behind a balancer, a node of an older release may answer.
+  fill("rooms-obstacles", (listing.obstacles ?? []).map(obstacle));
   fill("rooms-kinds", listing.kinds.map(group));
   fill("rooms-processes", listing.processes.filter(({ node }) => !node).map(group));
   const last = Math.min(listing.from + listing.rooms.length, listing.found);

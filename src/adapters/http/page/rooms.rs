@@ -22,10 +22,14 @@ use crate::node::{Consistency, Node};
 const KEY: &[u8] = b"roomcaches";
 /// The hash in which each Colyseus process has a field from its start on, also without rooms.
 const PROCESSES_KEY: &[u8] = b"roomcount";
+/// The hash in which `quorate/colyseus` says why a room cannot move.
+const OBSTACLES_KEY: &[u8] = b"colyseus:unmovable";
 
 /// How many rooms go out at once, and how many processes and kinds of rooms.
 const ROOMS_MAX: usize = 25;
 const GROUPS_MAX: usize = 500;
+/// How many characters of a reason go out.
+const REASON_MAX: usize = 400;
 
 /// What is read of a row.
 #[derive(Debug, Deserialize)]
@@ -71,6 +75,15 @@ struct Group {
     players: u64,
 }
 
+/// Rooms that cannot move for the same reason.
+#[derive(Debug, PartialEq, Serialize)]
+struct Obstacle {
+    reason: String,
+    rooms: u64,
+    /// The id of one of them.
+    example: String,
+}
+
 /// All rooms at one glance, and some of them.
 #[derive(Debug, PartialEq, Serialize)]
 pub(super) struct Rooms {
@@ -85,6 +98,7 @@ pub(super) struct Rooms {
     found: usize,
     from: usize,
     rooms: Vec<Room>,
+    obstacles: Vec<Obstacle>,
 }
 
 /// Who holds the rows, and what is known of those processes.
@@ -133,11 +147,33 @@ pub(super) async fn found(
         let command = HashCommand::GetAll { key: Bytes::from_static(key) };
         Request::One(Operation::new(0, command.into()))
     };
-    let replies = node.read(&[KEY, PROCESSES_KEY].map(request), Consistency::Local).await;
+    let requests = [KEY, PROCESSES_KEY, OBSTACLES_KEY].map(request);
+    let replies = node.read(&requests, Consistency::Local).await;
     let mut hashes = replies.unwrap_or_default().into_iter().map(texts);
     let mut rooms = listed(&hashes.next().unwrap_or_default(), &Owners::read(&node), from, &find);
     rooms.is_game |= hashes.next().is_some_and(|processes| !processes.is_empty());
+    rooms.obstacles = obstacles(&hashes.next().unwrap_or_default());
     Json(rooms)
+}
+
+/// Returns the most frequent reasons. `texts` has rooms and reasons in turn.
+fn obstacles(texts: &[Bytes]) -> Vec<Obstacle> {
+    let short = |text: &[u8]| -> String {
+        String::from_utf8_lossy(text).chars().take(REASON_MAX).collect()
+    };
+    let mut groups: BTreeMap<&Bytes, (u64, &Bytes)> = BTreeMap::new();
+    for pair in texts.chunks_exact(2) {
+        let [id, reason] = pair else { continue };
+        let (rooms, _) = groups.entry(reason).or_insert((0, id));
+        *rooms = rooms.saturating_add(1);
+    }
+    let mut groups: Vec<_> = groups.into_iter().collect();
+    groups.sort_by_key(|(_, (rooms, _))| Reverse(*rooms));
+    groups
+        .into_iter()
+        .take(ROOMS_MAX)
+        .map(|(reason, (rooms, id))| Obstacle { reason: short(reason), rooms, example: short(id) })
+        .collect()
 }
 
 /// The fields and values of a hash, in turn.
@@ -194,6 +230,7 @@ fn listed(texts: &[Bytes], owners: &Owners, from: usize, find: &str) -> Rooms {
         found: count,
         from,
         rooms: found.into_iter().skip(from).take(ROOMS_MAX).map(room).collect(),
+        obstacles: Vec::new(),
     }
 }
 
@@ -232,6 +269,15 @@ mod tests {
             [Bytes::from(format!("r{n}")), Bytes::from(text)]
         };
         (0..count).flat_map(row).collect()
+    }
+
+    #[test]
+    fn rooms_that_cannot_move_are_grouped_by_their_reason() {
+        let long = "a".repeat(1_000);
+        let texts = ["r1", long.as_str(), "r2", "timer", "r3", "timer"];
+        let found = obstacles(&texts.map(|text| Bytes::from(text.to_owned())));
+        assert_eq!(found[0], Obstacle { reason: "timer".into(), rooms: 2, example: "r2".into() });
+        assert_eq!((found.len(), found[1].reason.len()), (2, REASON_MAX));
     }
 
     #[test]
