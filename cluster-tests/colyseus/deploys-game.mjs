@@ -68,6 +68,20 @@ class Stuck extends Cards {
   engine = new WeakMap();
 }
 
+class Patient extends Simple {
+  async onDrop(client) {
+    try {
+      await (this.reconnection = this.allowReconnection(client, "manual"));
+    } catch {
+      await presence.hincrby("hooks", "given up", 1);
+    }
+  }
+
+  giveUp() {
+    this.reconnection.reject();
+  }
+}
+
 class Hall extends Simple {
   autoDispose = false;
 
@@ -85,7 +99,7 @@ function verifyClient({ req: { socket, headersDistinct, httpVersionMajor } }) {
 
 const transport = new WebSocketTransport({ verifyClient });
 const server = new Server({ greet: false, transport, presence, driver: new ClusterDriver(presence), isStandaloneMatchMaker: place.isStandalone });
-for (const Game of [Simple, Cards, Stuck, Hall]) server.define(Game.name.toLowerCase(), movable(Game, { state: State }));
+for (const Game of [Simple, Cards, Stuck, Patient, Hall]) server.define(Game.name.toLowerCase(), movable(Game, { state: State }));
 if (!place.package) server.define("only", movable(Hall, { state: State, singleton: true }));
 server.define("plain", Cards);
 attach(server, place.attach);

@@ -104,11 +104,16 @@ await play("after a crash, a room goes on whole or is given up with a warning", 
   const [stuck, cards] = [await enter(fleet, owner, "stuck"), await enter(fleet, owner, "cards")];
   await turn(cards);
   await join(fleet.address, cards.roomId);
+  const away = await enter(fleet, owner, "patient");
+  await turn(away);
+  await away.leave(false);
   await mature();
   owner.kill();
   await until(() => stuck.left && cards.returns);
   assert.match(fleet.output(), new RegExp(`${stuck.roomId} is given up: .*this.engine`));
   assert.deepEqual([(await turn(cards)).card, await other.ask("saved", stuck.roomId)], [2, false]);
+  await other.ask("match", "remoteRoomCall", away.roomId, "giveUp", []);
+  await until(async () => (await other.ask("hash", "hooks"))["given up"] === "1");
 });
 
 await play("a save that no process can read blocks no id, and expires", 1, {}, async (fleet, old) => {

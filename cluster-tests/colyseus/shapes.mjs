@@ -374,6 +374,46 @@ for (const [hook, Game] of Object.entries(ways)) {
   });
 }
 
+await play("a seat that onLeave keeps without waiting is used or given up after a move", class extends Room {
+  waits = new Map();
+  leaves = 0;
+  onLeave(client, code) {
+    this.leaves++;
+    if (code !== 4000) this.waits.set(client.sessionId, this.allowReconnection(client, 60));
+  }
+}, { holdSeats: false }, async (game) => {
+  const [returns, goes] = [await game.join(), await game.join()];
+  for (const client of [returns, goes]) await game.cut(client);
+  await game.move();
+  game.watch(await colyseus.sdk.reconnect(returns.reconnectionToken));
+  game.room.waits.get(goes.sessionId).reject();
+  const room = await game.move();
+  assert.deepEqual([room.leaves, room.clients.length, (await matchMaker.getRoomById(room.roomId)).clients], [2, 1, 1]);
+});
+
+server.define("child", class Child extends Room {
+  beats = { created: 0, called: 0 };
+  onCreate() {
+    setImmediate(() => setInterval(() => this.beats.created++, 20).unref());
+  }
+  beat() {
+    setInterval(() => this.beats.called++, 20).unref();
+  }
+});
+await play("the timers of a plain room do not belong to the room that created and called it", class extends Room {
+  async spawn() {
+    const { roomId } = await matchMaker.createRoom("child", {});
+    await matchMaker.remoteRoomCall(roomId, "beat", []);
+    setTimeout(() => (this.hasRung = true), 500);
+    return roomId;
+  }
+}, {}, async (game) => {
+  const { beats } = colyseus.getRoomById(await game.room.spawn());
+  await game.move();
+  const before = { ...beats };
+  await until(() => beats.created > before.created && beats.called > before.called && game.room.hasRung);
+});
+
 await play("a page that is reloaded during a move gets its seat", RelayRoom, {}, async (game) => {
   const tab = await game.join();
   tab.reconnection.enabled = false;

@@ -234,6 +234,7 @@ test("what cannot move is named with its path", () => {
     [new WeakMap(), /is a WeakMap/],
     [new Promise(() => {}), /is a promise/],
     [new Proxy({}, {}), /is a Proxy/],
+    [new Proxy({}, { getPrototypeOf: () => assert.fail("shy") }), /cannot be read: shy/],
     [new Set().values(), /cannot be read/],
     [(function* () {})(), /cannot be read/],
     [new WebAssembly.Memory({ initial: 0 }), /is a Memory/],

@@ -36,6 +36,8 @@ class Activity {
   /** Returns whether even patches must not run, because `onBeforePatch` could change the room. */
   isFrozen = () => false;
   tracksPromises = false;
+  /** The class names of other types of room, whose methods this one may call directly. @type {Set<string>} */
+  strangers = new Set();
   isPaused = false;
   isStopped = false;
   /** Whether the room has ended here. What it starts from then on is the process' business. */
@@ -100,7 +102,9 @@ class Activity {
     const { classes, room } = this;
     if (callback && classes?.closures.siteOf(textOf(callback)).homes.some(({ Class }) => Class.prototype && room instanceof Class)) return true;
     for (const frame of isLibrary ? [] : frames) {
-      const Nearest = classes?.program.values.get(frame.getTypeName() ?? "");
+      const type = frame.getTypeName() ?? "";
+      if (this.strangers.has(type)) return false;
+      const Nearest = classes?.program.values.get(type);
       if (Nearest) return !classes?.program.services.has(Nearest);
     }
     return !isLibrary;

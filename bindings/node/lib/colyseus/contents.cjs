@@ -37,6 +37,7 @@ class Contents {
   /** The outline right after `onCreate`. */
   #firstOutline = "";
   #isOtherRelease = false;
+  #rewound = 0;
 
   /** @param {import("./match.cjs").Match} match @param {import("./graph/classes.cjs").Classes} classes */
   constructor(match, classes) {
@@ -137,6 +138,7 @@ class Contents {
     this.#isOtherRelease = saved !== undefined && saved.graph.release !== this.classes.program.digest;
     if (saved && this.#isOtherRelease) this.#pairChangedTimers(tasks, saved.born);
     this.#born = new Map(tasks.map((task) => [String(task.key), task]));
+    this.#rewound = this.match.internals.rewoundCount(this.self);
     this.#firstOutline = outlineOf(this.#write(true));
     if (!saved) this.#origin.twins.clear();
   }
@@ -161,7 +163,8 @@ class Contents {
   /** Returns the contents, and the first thing that they lack. */
   save() {
     const { graph, writer } = this.#write();
-    return { contents: { graph, born: [...this.#born.keys()] }, obstacle: writer.obstacle };
+    const late = this.match.internals.rewoundCount(this.self) > this.#rewound ? "its rewind was attached to something after onCreate. Call attachAll there" : undefined;
+    return { contents: { graph, born: [...this.#born.keys()] }, obstacle: writer.obstacle ?? late };
   }
 
   /** Returns whether all outside the typed state is still as `onCreate` made it. */

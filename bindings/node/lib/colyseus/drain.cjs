@@ -65,6 +65,8 @@ async function drain(match, onBeforeShutdown) {
     const hasTaker = await tryToMove(match, refusals);
     if (match.obstacle) blockedAt = Math.min(blockedAt, performance.now());
     if (!isHere()) return;
+    // The error may have spoiled the room, so it goes on from its last save.
+    if (fleet.hasCrashed && match.hasHooks) return fleet.track(match.stop().then(() => fleet.release(/** @type {any} */ (match.claim), undefined)));
     if (hasStayed || !match.obstacle || (hasTaker && !fleet.hasCrashed && performance.now() - blockedAt < PATIENCE_MS)) continue;
     hasStayed = true;
     stay(match, onBeforeShutdown).catch((error) => warn(`onBeforeShutdown of the room ${match.room.roomId} has thrown: ${messageOf(error)}`));

@@ -122,7 +122,12 @@ class Fleet {
     // A game's tests start the same server again for each suite.
     if (this.hasEnded) [this.isLeaving, this.hasEnded, this.deadline, this.#paceMs, /** @type {any} */ (this.node).handle.isMarked] = [false, false, Infinity, 0, false];
     if (this.hasCluster) this.id = this.node.status().then((status) => status.node.id);
-    for (const { name } of this.takesRooms ? this.types.all() : []) this.types.classesOf(name);
+    this.id.catch(() => {});
+    for (const { name } of this.takesRooms ? this.types.all() : []) {
+      this.types.classesOf(name);
+      // All types in one turn could count as a stall.
+      await sleep(0);
+    }
     if (this.hasCluster) this.#stops.push(...(await this.router.listen()), await acceptArrivals(this));
     this.#stops.push(await this.listings.listen());
     this.#isServing = true;

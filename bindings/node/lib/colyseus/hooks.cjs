@@ -5,7 +5,7 @@
 const { scopes } = require("./ambient.cjs");
 const { drain } = require("./drain.cjs");
 const { OlderClient } = require("./older-client.cjs");
-const { within } = require("./wait.cjs");
+const { until, within } = require("./wait.cjs");
 const { messageOf, warn } = require("./warn.cjs");
 
 /** How long a player that reconnects waits for the save of its new token. */
@@ -57,15 +57,20 @@ function interceptLeaves(match) {
   const left = new WeakSet();
   const call = (/** @type {"onDrop" | "onLeave"} */ name, /** @type {any} */ client, /** @type {number} */ code) =>
     seats.during(name, client, code, () => activity.run(name, () => ({ onDrop, onLeave })[name]?.call(room, client, code), client.sessionId));
+  const free = (/** @type {any} */ client) => {
+    seats.leave(client);
+    match.saver.save();
+  };
   const leave = async (/** @type {any} */ client, /** @type {number} */ code) => {
-    if (match.stage !== "restoring" && !(await match.owns())) return;
+    const isReplay = match.stage === "restoring" && seats.isKept(client);
+    if (!isReplay && match.stage === "restoring") await until(() => match.stage !== "restoring", Infinity);
+    if (!isReplay && !(await match.owns())) return;
     try {
       await call("onLeave", client, code);
     } finally {
       // `onLeave` may have allowed a reconnection without waiting for it.
-      await seats.all.get(client.sessionId)?.reconnection?.promise.catch(() => {});
-      seats.leave(client);
-      match.saver.save();
+      if (seats.isKept(client)) seats.reconnectionOf(client.sessionId).promise.catch(() => free(client));
+      else free(client);
     }
   };
   room.onLeave = async (/** @type {any} */ client, /** @type {number} */ code) => {
@@ -83,7 +88,7 @@ function interceptLeaves(match) {
       if (away.hook) return away.hook.name === "onLeave" ? room.onLeave(client, code) : call("onDrop", client, code);
       if (!away.hasLeft) return;
       left.add(client);
-      return void away.reconnection.promise.catch(() => seats.leave(client));
+      return void away.reconnection.promise.catch(() => free(client));
     }
     seats.prepare(client, code);
     try {
@@ -93,10 +98,11 @@ function interceptLeaves(match) {
       if (!seats.drop(client, code) && !onDrop) await room.onLeave(client, code);
     }
   };
+  // By the next turn, a hook that awaits the reconnection has begun to.
+  seats.onKept = () => void (match.stage === "playing" && setImmediate(() => match.saver.save()));
   room.allowReconnection = (/** @type {any} */ client, /** @type {number} */ seconds) => {
     const reconnection = allowReconnection.call(room, client, seconds);
     seats.keep(client, seconds, reconnection, scopes.getStore()?.seat === client.sessionId);
-    if (seats.isKept(client) && match.stage === "playing") match.saver.save();
     return reconnection;
   };
   internals.divertLeaves(room, (_client, _code, go) =>

@@ -3,7 +3,7 @@
 "use strict";
 
 const { QuorateError } = require("../error.cjs");
-const { outside } = require("./ambient.cjs");
+const { outside, scopes } = require("./ambient.cjs");
 const { leftOutOfBuiltIn } = require("./built-in.cjs");
 const { Fleet } = require("./fleet.cjs");
 const { Internals } = require("./internals.cjs");
@@ -82,6 +82,8 @@ function make(core, schema, coreVersion) {
     if (!(server instanceof core.Server)) throw wrong("attach() needs a Server of the @colyseus/core that quorate finds; are two installed, or are import and require mixed?");
     // Each suite of a game's tests may start a server of its own.
     if (fleet && !fleet.hasEnded) throw wrong("attach() was called already in this process");
+    // A room that another one creates must not count as a part of that.
+    if (!fleet) internals.beforeEachRoom(() => scopes.getStore() && scopes.enterWith(undefined));
     if (fleet?.server !== server) fleet = new Fleet(internals, server, { playsWhenCutOff: whenCutOff === "play", drainMs: drainSeconds * 1000, moveEveryMs }, Object.values(exported));
   }
 

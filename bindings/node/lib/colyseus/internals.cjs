@@ -7,7 +7,7 @@ const { mentionedIds } = require("./patches.cjs");
 const { Trees } = require("./trees.cjs");
 
 const LINES = ["0.17", "0.18"];
-const ROOM_METHODS = ["_onJoin", "_onLeave", "_onMessage", "_reserveSeat", "sendFullState", "setMatchmaking"];
+const ROOM_METHODS = ["__init", "_onJoin", "_onLeave", "_onMessage", "_reserveSeat", "sendFullState", "setMatchmaking"];
 const ROOM_FIELDS = ["_events", "_reservedSeats", "_reservedSeatTimeouts", "_reconnections", "_serializer", "_internalState", "_lockedExplicitly"];
 /** These are from `@colyseus/testing`. */
 const TESTING_FIELDS = ["_waitingForMessage", "_waitingForPatch", "_waitingForTimestep"];
@@ -81,6 +81,23 @@ class Internals {
   /** The room classes by their names, with the options that their definition adds. @returns {Array<[string, any, object]>} */
   definitions() {
     return Object.entries(this.core.matchMaker.getAllHandlers()).map(([name, handler]) => [name, handler.klass, handler.options ?? {}]);
+  }
+
+  /** Calls `begin` at the start of the creation of any room. @param {() => void} begin */
+  beforeEachRoom(begin) {
+    const { prototype } = this.core.Room;
+    const init = prototype.__init;
+    prototype.__init = function () {
+      begin();
+      return init.call(this);
+    };
+  }
+
+  /** Returns how many collections and objects the rewinds in a room's fields record. @param {Room} room */
+  rewoundCount(room) {
+    const { Rewind } = this.core;
+    const fields = Rewind ? Object.keys(room).map((key) => Object.getOwnPropertyDescriptor(room, key)?.value) : [];
+    return fields.reduce((sum, field) => sum + (field instanceof Rewind ? field.groups.length : 0), 0);
   }
 
   /** Creates a room in this process. @param {string} name @param {object} options */

@@ -60,6 +60,7 @@ class Match {
     this.room = room;
     this.plan = plan;
     this.hasHooks = Boolean(room.onCacheRoom || room.onRestoreRoom);
+    activity.strangers = new Set(internals.definitions().map(([, Class]) => Class.name).filter((name) => name && name !== room.constructor.name));
     activity.tracksPromises = !this.hasHooks;
     if (!this.hasHooks) watchPromises();
     this.family = familyFor(internals.line, room.roomName, plan.version);

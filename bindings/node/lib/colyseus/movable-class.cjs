@@ -3,7 +3,7 @@
 
 const { types } = require("node:util");
 const { Activity } = require("./activity.cjs");
-const { outside, scopes } = require("./ambient.cjs");
+const { scopes } = require("./ambient.cjs");
 const { intercept } = require("./hooks.cjs");
 const { Match } = require("./match.cjs");
 const { PLAN } = require("./room-types.cjs");
@@ -51,15 +51,13 @@ function movableClass(internals, plan, fleetOf) {
       const room = scopes.run(activity.scope, () => Reflect.construct(Game, words, new.target));
       activity.watch(room);
       const field = Object.hasOwn(room, "onCreate") && room.onCreate;
-      // Another room's code may be creating this one.
-      room.onCreate = (/** @type {unknown} */ options) =>
-        outside(async () => {
-          const match = new Match(fleetOf(), activity, plan);
-          matches.set(room, match);
-          intercept(match);
-          // Plugins replace the method of the prototype after the first construction.
-          await match.create(options, (...given) => (field || Object.getPrototypeOf(room).onCreate)?.apply(room, given));
-        });
+      room.onCreate = async (/** @type {unknown} */ options) => {
+        const match = new Match(fleetOf(), activity, plan);
+        matches.set(room, match);
+        intercept(match);
+        // Plugins replace the method of the prototype after the first construction.
+        await match.create(options, (...given) => (field || Object.getPrototypeOf(room).onCreate)?.apply(room, given));
+      };
       return room;
     }
   }

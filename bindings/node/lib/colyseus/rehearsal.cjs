@@ -43,7 +43,8 @@ async function keepMoving(fleet, ms) {
     const matches = [...fleet.matches.values()];
     await sleep(ms, undefined, { ref: false });
     for (const match of fleet.isLeaving ? [] : matches) {
-      if (match.isOpen) fleet.track(move(match)).catch((error) => messageOf(error) === BUSY || match.report(messageOf(error)));
+      // Each move would start the wait for a player that is gone anew.
+      if (match.isOpen && match.seats.standIns.absent.size === 0) fleet.track(move(match)).catch((error) => messageOf(error) === BUSY || match.report(messageOf(error)));
     }
   }
 }

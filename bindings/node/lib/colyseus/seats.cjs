@@ -13,9 +13,9 @@ const YOUNG_MS = 5_300;
 /** How long a hook that runs again may take to reach its `allowReconnection`. */
 const REPLAY_MAX_MS = 2_000;
 /** A move waits for a seat that is given up within this time. */
-const ENDING_MS = 500;
+const ENDING_MS = 1_200;
 /** A seat that was kept before a move stays at least so long after it. */
-const LEFT_MIN_S = 5;
+const LEFT_MIN_S = 1;
 
 /** @typedef {import("./internals.cjs").Internals} Internals */
 /** @typedef {{ name: "onDrop" | "onLeave", code: number }} Hook */
@@ -46,6 +46,8 @@ class Seats {
   all = new Map();
   /** All that `allowReconnection` has returned. */
   reconnections = new WeakSet();
+  /** Is called when a seat is kept, and when a hook begins to wait for it. */
+  onKept = () => {};
   /** The clients of earlier connections. */
   #former = new WeakSet();
 
@@ -123,10 +125,14 @@ class Seats {
     Object.assign(seat, { reconnection, hasRemoved: seat.running?.ids.some((id) => !(id in objects)), until: typeof seconds === "number" ? performance.now() + seconds * 1000 : Infinity });
     const end = () => seat.reconnection === reconnection && Object.assign(seat, { reconnection: undefined, hook: undefined });
     reconnection.promise.then(end, end);
+    this.onKept();
     for (const method of ["then", "catch"]) {
       reconnection[method] = (/** @type {any[]} */ ...handlers) => {
         const isIdle = handlers.every((handler) => !handler || /^\(?\w*\)?\s*=>\s*\{\s*\}$/.test(textOf(handler)));
-        if (!isIdle && seat.running && scopes.getStore()?.seat === client.sessionId) seat.hook = { name: seat.running.name, code: seat.running.code };
+        if (!isIdle && seat.running && scopes.getStore()?.seat === client.sessionId) {
+          seat.hook = { name: seat.running.name, code: seat.running.code };
+          this.onKept();
+        }
         return reconnection.promise[method](...handlers);
       };
     }

@@ -98,7 +98,13 @@ class Program {
     const [once] = partsOfBound(new EventEmitter().once("", () => {}).rawListeners("")[0]) ?? [];
     if (once) this.#name(once, "global once", "");
     for (const [name, value] of roots) this.#add(value, name, "", 1);
-    for (const search of this.#queue) search();
+    for (const search of this.#queue) {
+      try {
+        search();
+      } catch {
+        // An object that throws when it is looked at keeps its name, but its parts get none.
+      }
+    }
     this.#queue = [];
     // A variable that rooms set again and again holds the data of one of them.
     this.#late = this.#late.filter(({ variable }) => ![...this.homes.values()].some(({ text }) => text.includes(variable) && assigns(text, variable) && !setsOnce(text, variable)));

@@ -86,7 +86,7 @@ class Writer {
     const { rows } = this.#graph;
     this.#graph.roots = roots.map(([name, value]) => [name, this.put(value, name)]);
     do {
-      while (rows.length < this.values.length) rows.push(this.#row(this.values[(this.#at = rows.length)]));
+      while (rows.length < this.values.length) rows.push(this.#tryRow(this.values[(this.#at = rows.length)]));
       for (const [at, work] of this.#later.splice(0)) {
         this.#at = at;
         work();
@@ -131,6 +131,16 @@ class Writer {
       if (typeof key === "string") origin.records.set(value, Object.keys(value));
     } else if (host.isService?.(value) || origin.looksLikeService(value, (inner) => !classes.infoOf(inner).kind.isFinal)) {
       origin.services.add(value);
+    }
+  }
+
+  /** @param {any} value @returns {Row} */
+  #tryRow(value) {
+    try {
+      return this.#row(value);
+    } catch (error) {
+      this.refuse(`holds something that cannot be read: ${/** @type {Error} */ (error)?.message}`);
+      return [0, 0, undefined, undefined];
     }
   }
 
