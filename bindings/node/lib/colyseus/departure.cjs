@@ -42,8 +42,7 @@ class Departure {
     match.isAboutToMove = true;
     try {
       await this.#settle();
-      await fleet.turn(match.room.clients.length);
-      await move();
+      await fleet.inTurn(match.room.clients.length, move);
     } finally {
       this.#unfreeze();
       if (this.#hasPaused && (!match.isEnding || match.internals.isDisposing(match.room))) match.activity.resume();

@@ -8,7 +8,7 @@ const { sleep, until } = require("./wait.cjs");
 const CHANNEL = "colyseus:detours:";
 const LOOK_MS = 25;
 /** The time between two players, and for all of them. */
-const [PACE_MS, PACED_MAX_MS] = [10, 1_000];
+const [PACE_MS, PACED_MAX_MS] = [80, 1_500];
 const WAIT_MAX_MS = 15_000;
 
 /** @typedef {import("node:stream").Duplex & { peer?: string }} Stream */

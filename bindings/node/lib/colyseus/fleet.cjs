@@ -10,6 +10,7 @@ const { outside, watchPresence, watchProcess } = require("./ambient.cjs");
 const { acceptArrivals } = require("./dialogue.cjs");
 const { Listings } = require("./listings.cjs");
 const { matches } = require("./movable-class.cjs");
+const { Pace } = require("./pace.cjs");
 const { keepMoving } = require("./rehearsal.cjs");
 const { RoomTypes } = require("./room-types.cjs");
 const { Router } = require("./router.cjs");
@@ -30,9 +31,8 @@ const RETRY_MS = 500;
 /** A node that has just become the leader reports a halt until its first answers come. */
 const HALT_MIN_MS = 500;
 const RELEASE_TRIES = 5;
-/** A process that leaves disconnects a player so often, and faster if all of them would take longer than `PACED_MAX_MS`. */
-const PACE_MS = 20;
-const PACED_MAX_MS = 3_000;
+/** So long before the deadline, forwarded players are sent elsewhere at the latest. */
+const REROUTE_MS = 3_000;
 
 /** @typedef {import("./match.cjs").Match} Match */
 /** @typedef {import("../../index.js").Claim} Claim */
@@ -58,8 +58,7 @@ class Fleet {
   #underWay = new Set();
   /** @type {{ at: number, table: Promise<Map<string, Row>> } | undefined} */
   #copy;
-  #paceMs = 0;
-  #nextTurnAt = 0;
+  #pace = new Pace();
   #isAnnouncing = false;
   #isServing = false;
   isLeaving = false;
@@ -120,7 +119,7 @@ class Fleet {
 
   async #serve() {
     // A game's tests start the same server again for each suite.
-    if (this.hasEnded) [this.isLeaving, this.hasEnded, this.deadline, this.#paceMs, /** @type {any} */ (this.node).handle.isMarked] = [false, false, Infinity, 0, false];
+    if (this.hasEnded) [this.isLeaving, this.hasEnded, this.deadline, this.#pace, /** @type {any} */ (this.node).handle.isMarked] = [false, false, Infinity, new Pace(), false];
     if (this.hasCluster) this.id = this.node.status().then((status) => status.node.id);
     this.id.catch(() => {});
     for (const { name } of this.takesRooms ? this.types.all() : []) {
@@ -162,7 +161,7 @@ class Fleet {
     if (this.isLeaving) return;
     this.isLeaving = true;
     this.deadline = performance.now() + this.settings.drainMs;
-    this.#paceMs = Math.min(PACE_MS, PACED_MAX_MS / this.router.movableCount);
+    this.#pace = new Pace(this.router.movableCount, this.deadline);
     this.#announce();
     // The balancer then sends new connections to a process that can forward them. Those that are open go on.
     const { http } = this.router;
@@ -170,7 +169,7 @@ class Fleet {
     await Promise.allSettled(this.#underWay);
     const ended = shutDown();
     // Rooms that drain may keep the process until it is killed.
-    const isDone = await within(ended.then(() => true), this.deadline - performance.now() - PACED_MAX_MS);
+    const isDone = await within(ended.then(() => true), this.deadline - performance.now() - REROUTE_MS);
     await Promise.all([ended, isDone || this.router.drain()]);
     while (this.#underWay.size > 0) await Promise.allSettled(this.#underWay);
     await this.router.drain();
@@ -186,12 +185,9 @@ class Fleet {
     if (this.deadline - performance.now() < RETRY_MS) this.deadline = performance.now() + this.settings.drainMs;
   }
 
-  /** Waits for a turn to disconnect players. All at once would queue at the other processes, and each would pause for longer. @param {number} players */
-  async turn(players) {
-    const now = performance.now();
-    const at = Math.max(now, this.#nextTurnAt);
-    this.#nextTurnAt = at + players * this.#paceMs;
-    if (!this.hasCrashed) await sleep(at - now);
+  /** Runs something that disconnects players, at the pace of the shutdown. @param {number} players @param {() => unknown} work */
+  async inTurn(players, work) {
+    await (this.hasCrashed ? work() : this.#pace.inTurn(players, work));
   }
 
   /** Has a shutdown wait for something. @template T @param {Promise<T>} promise */

@@ -23,7 +23,7 @@ const HEAD_MAX = 1024 * 1024;
 /** How long the last bytes of closed connections may take before the process ends. */
 const FLUSH_MS = 100;
 /** How long the owners may take to reroute the players that this process forwards. */
-const REROUTE_MS = 2_000;
+const REROUTE_MS = 2_500;
 
 /** @typedef {import("node:stream").Duplex} Duplex */
 /** @typedef {{ roomId: string, sessionId: string, token: string | null, isYoung: boolean }} Wish */
@@ -107,7 +107,7 @@ class Router {
     const owners = new Set([...this.#forwarded.values()].map(({ node }) => node));
     await Promise.all([...owners].map(async (node) => {
       if (await this.detours.ask(node)) await until(() => socketsTo(node).length === 0, REROUTE_MS, LOOK_MS);
-      else await Promise.all(socketsTo(node).map((socket) => fleet.turn(1).then(() => socket.destroy())));
+      else await Promise.all(socketsTo(node).map((socket) => fleet.inTurn(1, () => socket.destroy())));
     }));
     await sleep(FLUSH_MS);
   }

@@ -1,0 +1,44 @@
+// Spreads the moves of a process that leaves. All at once would queue at the other processes, and each would pause for longer.
+// Invariant: a busy fleet gets more time, but the last move begins well before the deadline.
+"use strict";
+
+const { sleep, until } = require("./wait.cjs");
+
+/** The time for each player, and for all of them together, if the fleet keeps up. */
+const [PLAYER_MS, ALL_MS] = [20, 3_000];
+/** While so many moves are under way, the next one waits, up to `STRETCH_MAX` times its planned delay. */
+const [UNDER_WAY_MAX, STRETCH_MAX] = [2, 4];
+const RESERVE_MS = 4_000;
+
+class Pace {
+  #nextAt = 0;
+  #underWay = 0;
+  #stepMs;
+  #allMs;
+  #deadline;
+
+  /** @param {number} players how many will be disconnected @param {number} deadline by `performance.now()` */
+  constructor(players = 0, deadline = Infinity) {
+    this.#stepMs = players > 0 ? Math.min(PLAYER_MS, ALL_MS / players) : 0;
+    this.#allMs = Math.max(1, players * this.#stepMs);
+    this.#deadline = deadline;
+  }
+
+  /** Runs something that disconnects players when its turn has come. @param {number} players @param {() => unknown} work */
+  async inTurn(players, work) {
+    const now = performance.now();
+    const delay = Math.max(0, this.#nextAt - now);
+    this.#nextAt = now + delay + players * this.#stepMs;
+    const stretch = Math.min(STRETCH_MAX, (this.#deadline - RESERVE_MS - now) / Math.max(this.#allMs, delay));
+    await sleep(delay);
+    await until(() => this.#underWay < UNDER_WAY_MAX, delay * (stretch - 1));
+    this.#underWay++;
+    try {
+      await work();
+    } finally {
+      this.#underWay--;
+    }
+  }
+}
+
+module.exports = { Pace };
