@@ -444,6 +444,18 @@ for (const where of ["loop", "timer", "handler", "promise", "immediate"]) {
   });
 }
 
+await play("a restored room outlives an exception in onLeave, as any room does", class extends Room {
+  onLeave() {
+    throw new Error("rude");
+  }
+}, {}, async (game) => {
+  const [stays, goes] = [await game.join(), await game.join()];
+  await game.move();
+  await goes.leave();
+  await game.move();
+  assert.deepEqual([stays.left, /onLeave.*rude/.test(warnings[0])], [undefined, true]);
+});
+
 await play("a release that edits, adds and removes what onCreate starts takes the room", class Duel extends Room {
   log = [];
   onCreate() {

@@ -78,7 +78,8 @@ function interceptLeaves(match) {
     left.add(client);
     const leaving = leave(client, code).finally(() => match.leaving.delete(client));
     match.leaving.set(client, leaving);
-    return leaving.catch((error) => activity.contain(error) || Promise.reject(error));
+    // Colyseus logs this error after a leave, and ends the process with it after a drop.
+    return leaving.catch((error) => (activity.onError ? warn(`onLeave of the room ${room.roomId} has thrown ${error?.stack ?? error}`) : Promise.reject(error)));
   };
   room.onDrop = async (/** @type {any} */ client, /** @type {number} */ code) => {
     if (match.stage === "moved") return;
