@@ -4,6 +4,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use super::replica::wire::Call;
@@ -95,6 +96,7 @@ impl Consensus {
         let replica = &self.shared.replica;
         let is_alone = replica.voters() == [replica.node].into();
         if is_alone || !is_held {
+            self.shared.census.holds_election.store(is_held, Ordering::SeqCst);
             replica.raft().runtime_config().elect(!is_held);
         }
         is_alone

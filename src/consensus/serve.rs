@@ -96,6 +96,9 @@ async fn answer_bytes(
 
 async fn answer(shared: &Arc<Survival>, formation: FormationId, call: Call) -> Answer {
     match call {
+        Call::Promise { .. } | Call::Found { .. } if shared.has_left_state() => {
+            Answer::Refused { reason: "has a state".to_owned() }
+        }
         Call::Promise { initiator, formation } => {
             shared.first_promise.promise(&shared.replica, initiator, formation)
         }

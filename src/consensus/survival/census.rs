@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use futures_util::future::join_all;
@@ -16,7 +17,7 @@ use super::decision::{Peer, Verdict, View, Wait, decide};
 use super::formation::Candidate;
 use super::shared::Survival;
 use super::{proof, resume, split};
-use crate::consensus::replica::record::Record;
+use crate::consensus::replica::record::{Kind, Record};
 use crate::ids::{FormationId, NodeId};
 use crate::time::beat;
 
@@ -51,6 +52,10 @@ pub(crate) struct Census {
     unled_since: Mutex<Option<Instant>>,
     /// The state that this node had when it last left an incarnation.
     pub(super) left: Mutex<Option<Record>>,
+    /// Whether the last verdict has taken `left` into account.
+    has_seen_left: AtomicBool,
+    /// Whether the only voter must not elect itself yet.
+    pub(crate) holds_election: AtomicBool,
     /// Set when this node has continued with a state that may be old.
     pub(crate) warning: Mutex<Option<String>>,
 }
@@ -105,6 +110,8 @@ pub(crate) async fn run(shared: Arc<Survival>) {
         let view = take(&shared, &targets).await;
         let verdict = decide(&view);
         let age = shared.census.note(&verdict);
+        let has_seen_left = view.own.report.records.iter().any(|it| it.kind == Kind::Memory);
+        shared.census.has_seen_left.store(has_seen_left, Ordering::SeqCst);
         match verdict {
             Verdict::Join(cluster) => split::join(&shared, &view, &cluster, age).await,
             Verdict::Resume(plan) => resume::attempt(&shared, view, &plan, age).await,
@@ -181,13 +188,21 @@ impl Survival {
         records
     }
 
+    /// Returns whether this node has dropped its log, and still has that state in memory.
+    pub(crate) fn has_left_state(&self) -> bool {
+        self.replica.state.awaited_snapshot().is_some() && self.census.left.lock().is_some()
+    }
+
     /// Returns whether a node without a cluster may enter that of `member`.
     pub(super) fn may_join(&self, member: &Candidate, formation: FormationId) -> bool {
         let is_covered =
             |it: &Record| it.formation() == formation || formation.succeeds(it.formation());
+        let left = self.left_record();
+        let is_informed = left.is_none() || self.census.has_seen_left.load(Ordering::SeqCst);
+        let verdict = self.census.verdict().filter(|_| is_informed);
         // Release 0.2.0 answers no probe, and never yields.
         self.replica.links.peers.traits(member.node).is_none()
-            || matches!(self.census.verdict(), Some(Verdict::Join(it)) if it.formation == formation)
-            || self.machine_records().iter().all(is_covered)
+            || matches!(verdict, Some(Verdict::Join(it)) if it.formation == formation)
+            || self.machine_records().iter().chain(&left).all(is_covered)
     }
 }

@@ -140,7 +140,7 @@ impl Survival {
     }
 
     /// Describes the state that this node still has, if the cluster that it went to is gone.
-    fn left_record(&self) -> Option<Record> {
+    pub(super) fn left_record(&self) -> Option<Record> {
         let target = Some(self.replica.links.formation());
         let is_adrift = self.living.lock().iter().all(|other| other.formation != target);
         self.replica.state.awaited_snapshot().filter(|_| is_adrift)?;

@@ -288,6 +288,10 @@ impl Survival {
         if !is_due(self.replica.links.formation()) {
             return Ok(());
         }
+        let phase = self.replica.engines.phase.borrow().clone();
+        if let Phase::Failed(why) = phase {
+            return Err(Error::Fatal(why));
+        }
         self.replica.engines.phase.send_replace(Phase::Changing);
         let replaced = async {
             change().await?;

@@ -89,6 +89,7 @@ pub(super) async fn stop(shared: &Survival, next: FormationId) {
     let why = format!(
         "the cluster went on without this node as {next}; the data here are of {before}: move the data folder away to join anew"
     );
+    let _turn = shared.replica.engines.turn.lock().await;
     shared.replica.engines.phase.send_replace(Phase::Failed(why));
     // A program that embeds the node may keep running. It must not get another write acknowledged.
     let _stopped = shared.replica.raft().shutdown().await;

@@ -6,6 +6,7 @@
 //! writes wait for at most one planned leader change.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
@@ -77,6 +78,10 @@ async fn retime(shared: &Survival) {
         if let Some(heir) = heir.filter(|_| shared.replica.is_leader()) {
             hand_over(&shared.voters, heir).await;
         }
+    }
+    // A new engine would elect itself.
+    while shared.census.holds_election.load(Ordering::SeqCst) {
+        sleep(PROMISE_MAX).await;
     }
     if let Err(error) = shared.restart_engine().await {
         tracing::error!(%error, "could not take over the new heartbeat and election times");

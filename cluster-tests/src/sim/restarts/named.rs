@@ -2,7 +2,7 @@
 
 use super::plan::Plan;
 use super::plan::Step::{
-    AwaitVotes, Cut, Heal, Kill, Load, RebootEmpty, Remove, Settle, Start, Stop, Wait,
+    AwaitVotes, Cut, Heal, Kill, Load, RebootEmpty, Remove, Settle, Start, Stop, Wait, Write,
 };
 
 /// Returns the plans with their names.
@@ -33,6 +33,14 @@ pub(super) fn all() -> Vec<(&'static str, Plan)> {
         (
             "last-machine-loses-its-folder",
             stop(three(), 3).then([RebootEmpty(2)]).start(&[0, 1, 2]),
+        ),
+        (
+            "survivor-meets-an-empty-cluster",
+            three()
+                .then([Cut(vec![1]), Wait(4_000), Write, Kill(vec![2, 0]), RebootEmpty(2)])
+                .start(&[2])
+                .then([Heal, Write])
+                .start(&[0]),
         ),
         ("control-reverse-order", stop(three(), 3).start(&[2]).start(&[1]).start(&[0])),
         ("control-rolling-restart", (0..3).fold(three(), roll)),
