@@ -293,8 +293,11 @@ impl View {
         if self.dead.contains(node) {
             return is_back || !self.own.report.keeps_journals;
         }
-        // After a full stop, nobody knows the boot that the holder ran in.
-        is_back && kind != Kind::Log && !self.living.contains(node)
+        // After a full stop, nobody knows the boot that the holder ran in. Neither does a member that
+        // has joined a halted fleet.
+        let are_all_new =
+            self.own.report.keeps_journals && self.peers().all(|it| !it.report.is_current);
+        is_back && (kind != Kind::Log || are_all_new) && !self.living.contains(node)
     }
 
     /// Chooses among the nodes that have `copy`, or an equal one.

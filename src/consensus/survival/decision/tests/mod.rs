@@ -45,6 +45,7 @@ fn restarted(machine: u8, index: u64, voters: &[u8]) -> Peer {
 fn survivor(number: u8, index: u64, voters: &[u8]) -> Peer {
     let log = Record { kind: Kind::Log, is_dead: false, ..stored(number, (1, index), voters) };
     let mut peer = peer(number, &[log]);
+    peer.report.is_current = true;
     (peer.report.formation, peer.report.history) = (Some(fleet().formation), Some(fleet()));
     peer
 }
@@ -108,6 +109,16 @@ fn a_wait_ends_with_keep_state_unless_the_cluster_still_runs() {
     waits(&running, "quorate recover");
     running.others.push(survivor(2, 9, &[1, 2, 3]));
     assert_eq!(decide(&running), Verdict::Wait(Wait::Election));
+}
+
+#[test]
+fn a_member_that_has_joined_a_halted_fleet_needs_no_proof_from_a_wiped_machine() {
+    let voters = [1, 2, 3];
+    let (first, second) = (restarted(1, 9, &voters), restarted(2, 9, &voters));
+    let mut view = view(&[survivor(4, 10, &voters), first, second, peer(13, &[])]);
+    waits(&view, "for m3");
+    view.own.report.is_current = false;
+    assert_eq!(resumes(&view), (10, false));
 }
 
 #[test]
