@@ -94,7 +94,7 @@ impl Place {
         }
     }
 
-    /// Tells whether `node` may have left a lock file before the machine was last started. Cost: opens one file.
+    /// Returns whether `node` may have left a lock file before the machine was last started. Cost: opens one file.
     pub(crate) fn is_of_earlier_boot(&self, node: NodeId) -> bool {
         match self {
             Self::Folder(folder) => files::is_of_earlier_boot(folder, node),

@@ -291,7 +291,7 @@ impl Seeker<'_> {
         origin
     }
 
-    /// Tells whether this node remembers most of all that would found, or among equals has the lowest id.
+    /// Returns whether this node has the highest index of all founders. The lowest id breaks a tie.
     fn is_first(&self, view: &View, others: &[Candidate]) -> bool {
         let rank = |id| Some((facts::read::<u64>(&view.get(&id)?.facts, FOUNDS)?, Reverse(id)));
         let is_overdue = self.able_since.is_some_and(|since| since.elapsed() > TURN_MAX);

@@ -1,4 +1,4 @@
-// Tells whether a room could go to a process of release 0.3, which restores the typed state and leaves the rest to `onCreate`.
+// Decides whether a room could go to a process of release 0.3, which restores the typed state and leaves the rest to `onCreate`.
 "use strict";
 
 const { digestOf } = require("./graph/source.cjs");
